@@ -47,6 +47,18 @@ impl ConnClass {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u16);
 
+/// Where somebody stands among those who wait for a connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Rank {
+    /// Behind all who have come before.
+    #[default]
+    Usual,
+    /// A transaction that keeps connections from others while it waits: before those who have none.
+    Holder,
+    /// A holder with a pass, who does not wait: see [`super::reserve`].
+    Pass,
+}
+
 /// What somebody wants of a pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
@@ -54,11 +66,13 @@ pub struct Wanted {
     pub class: ConnClass,
     /// Where it will be used.
     pub worker: WorkerId,
+    /// Who is served first.
+    pub rank: Rank,
 }
 
 impl From<ConnClass> for Wanted {
     /// On the first thread: for a process that has one.
     fn from(class: ConnClass) -> Self {
-        Wanted { class, worker: WorkerId::default() }
+        Wanted { class, ..Wanted::default() }
     }
 }

@@ -19,10 +19,12 @@ mod pool_state;
 #[cfg(test)]
 mod pool_state_test;
 mod readers;
+mod reserve;
 mod result;
 mod statements;
 
-pub use class::{ConnClass, Wanted, WorkerId};
+pub(crate) use reserve::Pass;
+pub use class::{ConnClass, Rank, Wanted, WorkerId};
 pub use connection::BackendConnection;
 pub(crate) use keeper::Keeper;
 pub(crate) use logins::{Login, LoginAnswer, Logins};

@@ -2,13 +2,14 @@
 //! and wakes who waits; what to do is decided there.
 
 use super::{
-    BackendError, Wanted,
+    BackendError, Rank, Wanted,
     connection::BackendConnection,
     cut::Cuts,
     keeper::Keeper,
     logins::LoginsPlace,
     pool_set::{PoolConfig, PoolStatus},
     pool_state::{Checkout, Grant, Idle, Origin, PoolState, Returned, Ticket},
+    reserve::{Pass, Reserve},
     statements::Together,
 };
 use parking_lot::Mutex;
@@ -20,7 +21,7 @@ use shardline_model::{
 use std::{
     collections::HashMap,
     ops::{Deref, DerefMut},
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{Arc, Weak, atomic::AtomicUsize},
     time::Instant,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -99,6 +100,7 @@ pub(crate) struct ShardPool {
     pub(super) statements: Arc<Together>,
     orphans: mpsc::Sender<Orphan>,
     pub(super) logins: LoginsPlace,
+    reserve: Reserve,
 }
 
 impl ShardPool {
@@ -109,6 +111,7 @@ impl ShardPool {
         config: Arc<PoolConfig>,
         orphans: mpsc::Sender<Orphan>,
         logins: LoginsPlace,
+        reserve: Reserve,
     ) -> Self {
         let core = Core {
             state: PoolState::new(config.limits, config.workers),
@@ -132,6 +135,7 @@ impl ShardPool {
             statements: Arc::default(),
             orphans,
             logins,
+            reserve,
         }
     }
 
@@ -241,8 +245,18 @@ impl ShardPool {
         wanted: Wanted,
     ) -> Result<PooledConnection, BackendError> {
         let started = Instant::now();
-        let answer =
-            tokio::time::timeout(self.config.checkout_timeout, &mut waiting.receiver).await;
+        let turn = tokio::time::timeout(self.config.checkout_timeout, &mut waiting.receiver);
+        let answer = tokio::select! {
+            biased;
+            answer = turn => answer,
+            Some(pass) = self.reserve.pass(), if wanted.rank == Rank::Holder => {
+                drop(waiting);
+                let attempt = self.attempt(Wanted { rank: Rank::Pass, ..wanted });
+                let mut pooled = Box::pin(attempt).await?;
+                pooled.pass = Some(Arc::new(pass));
+                return Ok(pooled);
+            }
+        };
         match answer {
             Ok(Ok(Message::Grant(Grant::Connection(idle)))) => match self.use_idle(idle) {
                 Ok(pooled) => Ok(pooled),
@@ -446,7 +460,7 @@ impl Place {
 
     fn filled(mut self, connection: Box<BackendConnection>, origin: Origin) -> PooledConnection {
         let pool = self.pool.take();
-        PooledConnection { pool, connection: Some(connection), origin, keeper: None }
+        PooledConnection { pool, connection: Some(connection), origin, keeper: None, pass: None }
     }
 }
 
@@ -469,9 +483,15 @@ pub struct PooledConnection {
     origin: Origin,
     /// Who gets it back instead of the pool.
     pub(super) keeper: Option<Keeper>,
+    pass: Option<Arc<Pass>>,
 }
 
 impl PooledConnection {
+    /// The pass that it was opened with, which is good until it goes back.
+    pub(crate) fn pass(&self) -> Option<Weak<Pass>> {
+        self.pass.as_ref().map(Arc::downgrade)
+    }
+
     /// Close the connection instead of giving it back.
     pub fn discard(mut self) {
         self.poison();
@@ -491,7 +511,7 @@ impl PooledConnection {
     fn returned(&mut self, now: Instant) {
         if let Some(keeper) = self.keeper.take() {
             let (pool, connection) = (self.pool.take(), self.connection.take());
-            let kept = PooledConnection { pool, connection, origin: self.origin, keeper: None };
+            let kept = PooledConnection { pool, connection, origin: self.origin, keeper: None, pass: None };
             return keeper.take_back(kept);
         }
         let (Some(pool), Some(connection)) = (self.pool.take(), self.connection.take()) else {

@@ -7,6 +7,7 @@ use super::{
     pool::{Orphan, ShardPool},
     pool_state::PoolLimits,
     readers::{self, Reader, Readers},
+    reserve::Reserve,
 };
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -123,6 +124,7 @@ pub struct PoolSet {
     changing: Mutex<Epoch>,
     changed: Notify,
     logins: LoginsPlace,
+    reserve: Reserve,
     orphans: mpsc::Sender<Orphan>,
     orphans_queue: Mutex<Option<mpsc::Receiver<Orphan>>>,
 }
@@ -132,6 +134,7 @@ impl PoolSet {
     pub fn new(config: PoolConfig) -> Arc<Self> {
         let (orphans, queue) = mpsc::channel(ORPHANS_MAX);
         Arc::new(PoolSet {
+            reserve: Reserve::new(config.limits.connections_max),
             config: Arc::new(config),
             pools: ArcSwap::default(),
             readers: Readers::default(),
@@ -193,7 +196,8 @@ impl PoolSet {
     /// A new pool, for the server of a shard or for one of its replicas.
     fn open(&self, server: &Shard, home: ShardId) -> Arc<ShardPool> {
         let (config, orphans) = (self.config.clone(), self.orphans.clone());
-        Arc::new(ShardPool::new(server, home, config, orphans, self.logins.clone()))
+        let (logins, reserve) = (self.logins.clone(), self.reserve.clone());
+        Arc::new(ShardPool::new(server, home, config, orphans, logins, reserve))
     }
 
     /// An idle connection of the thread to a shard, at once or not at all. Allocates nothing.

@@ -2,10 +2,10 @@
 //! idle. Pure and synchronous; [`super::pool`] does what it says and decides nothing.
 //!
 //! Invariants, tested by properties: `idle + lent <= limit`, where a lent place is a
-//! connection in use or being opened; nobody waits while a place is free; waiters are
-//! served in the order in which they came; one that has gone away is skipped.
+//! connection in use or being opened, but for places that are lent by a pass; nobody waits while a place is free;
+//! waiters of one rank are served in the order in which they came; one that has gone away is skipped.
 
-use super::class::{ConnClass, Wanted, WorkerId};
+use super::class::{ConnClass, Rank, Wanted, WorkerId};
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -24,9 +24,12 @@ pub struct PoolLimits {
     pub lifetime_max: Duration,
 }
 
-/// One who waits; numbers are never used twice in one pool.
+/// One who waits; the least is served first. Numbers are never used twice in one pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Ticket(u64);
+pub(crate) struct Ticket {
+    holds_nothing: bool,
+    number: u64,
+}
 
 /// Where a connection comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,7 @@ pub(crate) struct PoolState<C> {
     idle: Vec<IdleLists<C>>,
     idle_count: usize,
     lent: usize,
+    /// In the order of their tickets.
     waiters: VecDeque<(Ticket, ConnClass)>,
     next_ticket: u64,
     generation: u64,
@@ -169,12 +173,17 @@ impl<C> PoolState<C> {
                 return Checkout::Replace(idle);
             }
         }
+        if wanted.rank == Rank::Pass {
+            self.lent += 1;
+            return Checkout::Open;
+        }
         if self.waiters.len() >= self.limits.waiters_max {
             return Checkout::QueueFull;
         }
-        let ticket = Ticket(self.next_ticket);
+        let ticket = Ticket { holds_nothing: wanted.rank == Rank::Usual, number: self.next_ticket };
         self.next_ticket += 1;
-        self.waiters.push_back((ticket, wanted.class));
+        let place = self.waiters.partition_point(|(before, _)| *before < ticket);
+        self.waiters.insert(place, (ticket, wanted.class));
         Checkout::Wait(ticket)
     }
 
@@ -187,6 +196,9 @@ impl<C> PoolState<C> {
         origin: Origin,
     ) -> Returned<C> {
         debug_assert!(self.lent > 0, "a connection came back that was not lent");
+        if self.lent > self.limits.connections_max {
+            return Returned { close: Some(connection), ..self.place_freed() };
+        }
         let stale = origin.generation != self.generation
             || now.saturating_duration_since(origin.opened_at) >= self.limits.lifetime_max;
         let mut idle = Some(Idle { connection, origin, idle_since: now });
@@ -213,7 +225,9 @@ impl<C> PoolState<C> {
     /// A lent connection was closed, or opening one failed: the place is free.
     pub(crate) fn place_freed(&mut self) -> Returned<C> {
         debug_assert!(self.lent > 0, "a place was freed that was not lent");
-        let grant = self.waiters.pop_front().map(|(ticket, _)| (ticket, Grant::Open));
+        let is_within = self.lent <= self.limits.connections_max;
+        let next = self.waiters.pop_front_if(|_| is_within);
+        let grant = next.map(|(ticket, _)| (ticket, Grant::Open));
         if grant.is_none() {
             self.lent -= 1;
         }
@@ -223,7 +237,6 @@ impl<C> PoolState<C> {
     /// A waiter goes away. False when it has already been given something, which it must
     /// then give back.
     pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
-        // Tickets are given out in ascending order, so the queue is sorted.
         match self.waiters.binary_search_by_key(&ticket, |(waiting, _)| *waiting) {
             Ok(position) => self.waiters.remove(position).is_some(),
             Err(_) => false,

@@ -2,7 +2,7 @@
 //! forgotten, nobody served out of turn.
 
 use super::{
-    class::{ConnClass, Wanted, WorkerId},
+    class::{ConnClass, Rank, Wanted, WorkerId},
     pool_state::*,
 };
 use proptest::prelude::*;
@@ -41,7 +41,7 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        6 => (0..8_u8).prop_map(Event::Checkout),
+        6 => (0..16_u8).prop_map(Event::Checkout),
         1 => (0..8_u8).prop_map(Event::CheckoutIdle),
         6 => any::<(bool, bool)>().prop_map(|(first, choose_database)| Event::GiveBack { first, choose_database }),
         2 => Just(Event::Break),
@@ -62,9 +62,10 @@ const WORKERS: usize = 2;
 /// Someone who has a place: the connection and where it comes from.
 type Lent = (Connection, Origin);
 
-/// The bits of a class, and a thread.
+/// The bits of a class, a thread and a rank.
 fn wanted(bits: u8) -> Wanted {
-    Wanted { class: class(bits), worker: WorkerId(u16::from(bits >> 2 & 1)) }
+    let rank = if bits & 8 == 0 { Rank::Usual } else { Rank::Holder };
+    Wanted { class: class(bits), worker: WorkerId(u16::from(bits >> 2 & 1)), rank }
 }
 
 struct World {
@@ -233,7 +234,7 @@ fn the_newest_idle_connection_is_used_first_and_the_oldest_makes_room() {
         let now = start + Duration::from_secs(number);
         pool.give_back(now, (number, plain), plain, origin);
     }
-    let elsewhere = Wanted { class: plain, worker: WorkerId(1) };
+    let elsewhere = Wanted { worker: WorkerId(1), ..plain.into() };
     assert!(pool.checkout_idle(elsewhere).is_none(), "it would wake another thread");
     let Checkout::Reuse(idle) = pool.checkout(elsewhere) else { panic!("no more may be opened") };
     assert_eq!(idle.connection.0, 2);
@@ -244,4 +245,17 @@ fn the_newest_idle_connection_is_used_first_and_the_oldest_makes_room() {
     let other = ConnClass { found_rows: true, ..plain };
     let Checkout::Replace(idle) = pool.checkout(other.into()) else { panic!("the pool is full") };
     assert_eq!(idle.connection.0, 1);
+}
+
+#[test]
+fn holders_come_first_and_what_a_pass_has_opened_goes_to_nobody() {
+    let mut pool: PoolState<()> = PoolState::new(PoolLimits { connections_max: 1, ..LIMITS }, 1);
+    let mut ask = |rank| pool.checkout(Wanted { rank, ..Wanted::default() });
+    let asked = [Rank::Usual, Rank::Usual, Rank::Holder, Rank::Pass].map(&mut ask);
+    let [Checkout::Open, Checkout::Wait(usual), Checkout::Wait(holder), Checkout::Open] = asked else {
+        panic!("{asked:?}");
+    };
+    let served = [(); 4].map(|()| pool.place_freed().grant.map(|(ticket, _)| ticket));
+    assert_eq!(served, [None, Some(holder), Some(usual), None]);
+    assert_eq!(pool.lent(), 0);
 }

@@ -72,7 +72,7 @@ impl SqlError {
             RetryClass::Statement,
             format!(
                 "Too many connections: shard {shard} is busy: {reason}. Nothing was done there; \
-                 try again, or raise limits.backend_connections_max"
+                 try again, or raise limits.shard_connections_max"
             ),
         )
     }

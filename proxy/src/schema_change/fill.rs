@@ -4,7 +4,7 @@
 
 use super::{settings, shards::ShardFailure};
 use crate::{
-    backend::{ConnClass, PooledConnection, TextLimits, TextResult, Wanted, WorkerId},
+    backend::{ConnClass, PooledConnection, TextLimits, TextResult, Wanted},
     distributed::control::{DEADLOCK, DUPLICATE, LOCK_WAIT_TIMEOUT},
     error::SqlError,
     session::{failure::BackendFailure, shared::Shared},
@@ -201,7 +201,7 @@ impl Filling<'_> {
         let set = state.set_variable("innodb_lock_wait_timeout", waits);
         set.map_err(|error| ShardFailure::Lost(error.to_string()))?;
         let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
-        let wanted = Wanted { class, worker: WorkerId::default() };
+        let wanted = Wanted::from(class);
         let connection = self.shared.pools.checkout(shard, wanted).await;
         let mut connection = connection.map_err(|error| ShardFailure::Lost(error.to_string()))?;
         // It was opened on a thread that serves no session: none gets it.

@@ -3,7 +3,7 @@
 
 use super::settings;
 use crate::{
-    backend::{ConnClass, TextLimits, TextResult, Wanted, WorkerId},
+    backend::{ConnClass, TextLimits, TextResult, Wanted},
     distributed::control::{Control, ControlConnection, ControlError},
     error::SqlError,
     session::{
@@ -290,7 +290,7 @@ async fn send(
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {
     let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
-    let wanted = Wanted { class, worker: WorkerId::default() };
+    let wanted = Wanted::from(class);
     let connection = shared.pools.checkout(shard, wanted).await;
     let mut connection = connection.map_err(|error| match BackendFailure::from(error) {
         // Nothing was sent, and it may be there again soon.

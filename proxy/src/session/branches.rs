@@ -9,7 +9,7 @@ use super::{
     transaction::{Access, Answer, Finish, Next, Verb},
 };
 use crate::{
-    backend::{BackendConnection, BackendError, PooledConnection, Wanted},
+    backend::{BackendConnection, BackendError, Pass, PooledConnection, Rank, Wanted},
     error::SqlError,
     execute::{
         relay::{Interruption, interruption},
@@ -20,12 +20,14 @@ use crate::{
 use shardline_model::id::ShardId;
 use shardline_wire::{ErrPacket, OkPacket, Status, command::Command, response::ERR};
 use smallvec::SmallVec;
-use std::time::Instant;
+use std::{sync::Weak, time::Instant};
 
 /// Connections that the session holds between statements.
 #[derive(Default)]
 pub(crate) struct Branches {
     held: SmallVec<[PooledConnection; 2]>,
+    /// What one of them was opened with beyond the limit.
+    pass: Weak<Pass>,
 }
 
 impl Branches {
@@ -98,7 +100,12 @@ impl Session {
         let shared = self.shared.clone();
         let pools = &shared.pools;
         let waiting = Instant::now();
-        let checkout = pools.checkout(shard, wanted);
+        let rank = match self.transaction.branches().as_slice() {
+            [] => Rank::Usual,
+            _ if self.branches.pass.strong_count() > 0 => Rank::Pass,
+            _ => Rank::Holder,
+        };
+        let checkout = pools.checkout(shard, Wanted { rank, ..wanted });
         tokio::pin!(checkout);
         let taken = tokio::select! {
             biased;
@@ -111,6 +118,9 @@ impl Session {
             }
         };
         shared.metrics.checkout_seconds.record(waiting.elapsed().as_secs_f64());
+        if let Some(pass) = taken.as_ref().ok().and_then(PooledConnection::pass) {
+            self.branches.pass = pass;
+        }
         let home = pools.home(shard);
         if taken.is_err() && home != shard {
             // A replica is never needed.

@@ -444,7 +444,7 @@ impl Session {
 
     /// What the session needs of its backend connections.
     pub(crate) fn wanted(&self) -> Wanted {
-        Wanted { class: self.class(), worker: self.seat.worker() }
+        Wanted { worker: self.seat.worker(), ..self.class().into() }
     }
 
     fn class(&self) -> ConnClass {
