@@ -96,6 +96,8 @@ impl Drop for Workers {
 impl Worker {
     fn start(number: usize, stop: Shutdown) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        // It ends with the runtime, behind all sessions.
+        runtime.spawn(shardline_wire::outbox::run());
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new()
             .name(format!("proxy {number}"))

@@ -21,8 +21,8 @@ use shardline_wire::{
     cursor::DecodeError,
     relay::{End, EndKind},
     response::{ERR, OK},
+    socket::Kind,
     statement::PrepareOk,
-    stream::Socket,
 };
 use std::{io, sync::Arc};
 
@@ -286,9 +286,9 @@ impl BackendConnection {
             return true;
         }
         let mut byte = [0];
-        let read = match self.connection.stream().socket() {
-            Socket::Tcp(stream) => stream.try_read(&mut byte),
-            Socket::Unix(stream) => stream.try_read(&mut byte),
+        let read = match self.connection.stream().socket().kind() {
+            Kind::Tcp(stream) => stream.try_read(&mut byte),
+            Kind::Unix(stream) => stream.try_read(&mut byte),
         };
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
@@ -299,9 +299,9 @@ impl BackendConnection {
             return;
         }
         // Without it the server only logs an aborted connection.
-        let _ = match self.connection.stream().socket() {
-            Socket::Tcp(stream) => stream.try_write(&QUIT),
-            Socket::Unix(stream) => stream.try_write(&QUIT),
+        let _ = match self.connection.stream().socket().kind() {
+            Kind::Tcp(stream) => stream.try_write(&QUIT),
+            Kind::Unix(stream) => stream.try_write(&QUIT),
         };
     }
 }

@@ -2,7 +2,7 @@
 //! to wait for its answer, or to take one for true.
 
 use parking_lot::Mutex;
-use shardline_wire::stream::{Socket, Stream};
+use shardline_wire::{socket::Kind, stream::Stream};
 use std::{
     collections::HashMap,
     io,
@@ -40,9 +40,9 @@ pub(crate) struct Cuttable {
 impl Cuts {
     /// From now on the connection over this stream can be cut.
     pub(crate) fn register(self: &Arc<Self>, stream: &Stream) -> io::Result<Cuttable> {
-        let handle = match stream.socket() {
-            Socket::Tcp(stream) => Handle::Tcp(stream.as_fd().try_clone_to_owned()?.into()),
-            Socket::Unix(stream) => Handle::Unix(stream.as_fd().try_clone_to_owned()?.into()),
+        let handle = match stream.socket().kind() {
+            Kind::Tcp(stream) => Handle::Tcp(stream.as_fd().try_clone_to_owned()?.into()),
+            Kind::Unix(stream) => Handle::Unix(stream.as_fd().try_clone_to_owned()?.into()),
         };
         let mut open = self.open.lock();
         open.last += 1;

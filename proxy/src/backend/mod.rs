@@ -23,7 +23,6 @@ mod reserve;
 mod result;
 mod statements;
 
-pub(crate) use reserve::Pass;
 pub use class::{ConnClass, Rank, Wanted, WorkerId};
 pub use connection::BackendConnection;
 pub(crate) use keeper::Keeper;
@@ -33,6 +32,7 @@ pub use pool::PooledConnection;
 pub use pool_set::{KillKind, PoolConfig, PoolSet, PoolStatus};
 pub use pool_state::PoolLimits;
 pub(crate) use readers::Reading;
+pub(crate) use reserve::Pass;
 pub use result::{TextLimits, TextResult};
 pub use statements::BackendStatement;
 

@@ -511,7 +511,13 @@ impl PooledConnection {
     fn returned(&mut self, now: Instant) {
         if let Some(keeper) = self.keeper.take() {
             let (pool, connection) = (self.pool.take(), self.connection.take());
-            let kept = PooledConnection { pool, connection, origin: self.origin, keeper: None, pass: None };
+            let kept = PooledConnection {
+                pool,
+                connection,
+                origin: self.origin,
+                keeper: None,
+                pass: None,
+            };
             return keeper.take_back(kept);
         }
         let (Some(pool), Some(connection)) = (self.pool.take(), self.connection.take()) else {

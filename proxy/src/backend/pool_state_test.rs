@@ -252,7 +252,8 @@ fn holders_come_first_and_what_a_pass_has_opened_goes_to_nobody() {
     let mut pool: PoolState<()> = PoolState::new(PoolLimits { connections_max: 1, ..LIMITS }, 1);
     let mut ask = |rank| pool.checkout(Wanted { rank, ..Wanted::default() });
     let asked = [Rank::Usual, Rank::Usual, Rank::Holder, Rank::Pass].map(&mut ask);
-    let [Checkout::Open, Checkout::Wait(usual), Checkout::Wait(holder), Checkout::Open] = asked else {
+    let [Checkout::Open, Checkout::Wait(usual), Checkout::Wait(holder), Checkout::Open] = asked
+    else {
         panic!("{asked:?}");
     };
     let served = [(); 4].map(|()| pool.place_freed().grant.map(|(ticket, _)| ticket));

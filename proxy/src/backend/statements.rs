@@ -51,7 +51,7 @@ struct Entry {
 /// Statements by their text.
 #[derive(Debug)]
 pub(crate) struct Statements {
-    by_text: HashMap<Box<[u8]>, Vec<Entry>>,
+    by_text: HashMap<Box<[u8]>, Vec<Entry>, foldhash::fast::RandomState>,
     count: usize,
     count_max: usize,
     clock: u64,
@@ -66,7 +66,7 @@ impl Drop for Statements {
 
 impl Statements {
     pub(crate) fn new(count_max: usize) -> Self {
-        let (by_text, together) = (HashMap::new(), Arc::default());
+        let (by_text, together) = (HashMap::default(), Arc::default());
         Statements { by_text, count: 0, count_max: count_max.max(1), clock: 0, together }
     }
 

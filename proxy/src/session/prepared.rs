@@ -88,7 +88,7 @@ impl Known {
 #[derive(Debug)]
 pub(crate) struct Statements {
     /// None while it is executed.
-    by_id: HashMap<u32, Option<Box<Prepared>>>,
+    by_id: HashMap<u32, Option<Box<Prepared>>, foldhash::fast::RandomState>,
     /// Those that SQL text prepared, by name in lower case.
     named: HashMap<String, u32>,
     last_id: u32,
@@ -104,7 +104,7 @@ impl Statements {
     /// None yet.
     pub(crate) fn new(limits: &Limits) -> Self {
         Statements {
-            by_id: HashMap::new(),
+            by_id: HashMap::default(),
             named: HashMap::new(),
             last_id: 0,
             latest: None,

@@ -1,7 +1,7 @@
 //! The MySQL protocol, both sides: synchronous codecs, thin async I/O.
 //!
 //! Everything that reads or writes bytes is a pure function or a sans-io state machine; only
-//! `stream`, `connection`, `server` and `client` touch sockets, and they decide nothing.
+//! `socket`, `outbox`, `stream`, `connection`, `server` and `client` touch sockets, and they decide nothing.
 //! Modules are listed in reading order. Nothing here knows SQL, shards or sessions.
 
 pub mod attributes;
@@ -29,8 +29,10 @@ pub mod client;
 pub mod compressed;
 pub mod connection;
 pub mod forwarded;
+pub mod outbox;
 pub mod server;
 mod slab;
+pub mod socket;
 pub mod spool;
 pub mod stream;
 pub mod tls;

@@ -5,18 +5,10 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use crate::compressed::Compressed;
+use crate::socket::{Kind, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
-
-/// A socket.
-#[derive(Debug)]
-pub enum Socket {
-    /// TCP.
-    Tcp(TcpStream),
-    /// A Unix socket.
-    Unix(UnixStream),
-}
 
 /// A socket, or TLS over one.
 #[derive(Debug)]
@@ -34,13 +26,13 @@ impl From<TcpStream> for Stream {
     fn from(stream: TcpStream) -> Self {
         // A socket that refuses the option is slower, and otherwise in order.
         let _ = stream.set_nodelay(true);
-        Self::Plain(Socket::Tcp(stream))
+        Self::Plain(stream.into())
     }
 }
 
 impl From<UnixStream> for Stream {
     fn from(stream: UnixStream) -> Self {
-        Self::Plain(Socket::Unix(stream))
+        Self::Plain(stream.into())
     }
 }
 
@@ -72,22 +64,24 @@ impl Stream {
     /// has read already, so that it is always asked itself.
     pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Plain(Socket::Tcp(stream)) => stream.poll_read_ready(cx),
-            Self::Plain(Socket::Unix(stream)) => stream.poll_read_ready(cx),
+            Self::Plain(socket) => match socket.kind() {
+                Kind::Tcp(stream) => stream.poll_read_ready(cx),
+                Kind::Unix(stream) => stream.poll_read_ready(cx),
+            },
             Self::Tls(_) | Self::Compressed(_) => Poll::Ready(Ok(())),
         }
     }
 
     /// Whether nobody else can read what is sent: TLS, or a socket that does not leave the machine.
     pub fn is_confidential(&self) -> bool {
-        self.is_tls() || matches!(self.socket(), Socket::Unix(_))
+        self.is_tls() || matches!(self.socket().kind(), Kind::Unix(_))
     }
 
     /// The peer as users of MySQL know it: an address, or `localhost` for a Unix socket.
     pub fn peer_host(&self) -> String {
-        match self.socket() {
-            Socket::Unix(_) => "localhost".to_owned(),
-            Socket::Tcp(stream) => match stream.peer_addr() {
+        match self.socket().kind() {
+            Kind::Unix(_) => "localhost".to_owned(),
+            Kind::Tcp(stream) => match stream.peer_addr() {
                 Ok(address) => address.ip().to_canonical().to_string(),
                 Err(_) => "unknown".to_owned(),
             },
@@ -118,61 +112,6 @@ impl Stream {
         })?;
         let suite = session.negotiated_cipher_suite()?.suite();
         Some((version, suite.as_str().unwrap_or("unknown").to_owned()))
-    }
-}
-
-impl AsyncRead for Socket {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Unix(stream) => Pin::new(stream).poll_read(cx, buf),
-        }
-    }
-}
-
-impl AsyncWrite for Socket {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Unix(stream) => Pin::new(stream).poll_write(cx, buf),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-            Self::Unix(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Unix(stream) => Pin::new(stream).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Unix(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
     }
 }
 

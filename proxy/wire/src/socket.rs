@@ -1,0 +1,218 @@
+//! A TCP or Unix socket whose small writes may wait in the thread's [`outbox`]. To those above it that is one
+//! more buffer of the kernel's: bytes leave in order and by themselves, also after the socket is dropped, and a failure shows
+//! at the next read or write.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use parking_lot::Mutex;
+use rustix::net::{Shutdown, shutdown};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpStream, UnixStream, tcp, unix};
+
+use crate::outbox;
+
+/// Bytes of one socket that wait at most; more are written at once, without a copy.
+const WAITING_MAX: usize = 2 * 1024;
+
+/// A connected socket.
+#[derive(Debug)]
+pub struct Socket {
+    inlet: Inlet,
+    outlet: Arc<Outlet>,
+}
+
+/// The socket as the runtime has it.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind<'a> {
+    /// TCP.
+    Tcp(&'a TcpStream),
+    /// A Unix socket.
+    Unix(&'a UnixStream),
+}
+
+#[derive(Debug)]
+enum Inlet {
+    Tcp(tcp::OwnedReadHalf),
+    Unix(unix::OwnedReadHalf),
+}
+
+#[derive(Debug)]
+enum Half {
+    Tcp(tcp::OwnedWriteHalf),
+    Unix(unix::OwnedWriteHalf),
+}
+
+/// The side that writes, which the outbox keeps open while bytes wait.
+#[derive(Debug)]
+pub(crate) struct Outlet {
+    half: Half,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    bytes: Vec<u8>,
+    /// The outbox has the socket.
+    posted: bool,
+    /// Bytes were lost, so that no others may follow.
+    failed: Option<ErrorKind>,
+}
+
+impl From<TcpStream> for Socket {
+    fn from(stream: TcpStream) -> Self {
+        let (inlet, half) = stream.into_split();
+        Self::new(Inlet::Tcp(inlet), Half::Tcp(half))
+    }
+}
+
+impl From<UnixStream> for Socket {
+    fn from(stream: UnixStream) -> Self {
+        let (inlet, half) = stream.into_split();
+        Self::new(Inlet::Unix(inlet), Half::Unix(half))
+    }
+}
+
+impl Socket {
+    fn new(inlet: Inlet, half: Half) -> Self {
+        Self { inlet, outlet: Arc::new(Outlet { half, waiting: Mutex::default() }) }
+    }
+
+    /// What it is. What is written there passes the bytes that wait.
+    #[inline]
+    pub fn kind(&self) -> Kind<'_> {
+        match &self.inlet {
+            Inlet::Tcp(half) => Kind::Tcp(half.as_ref()),
+            Inlet::Unix(half) => Kind::Unix(half.as_ref()),
+        }
+    }
+
+    /// Does `write` until the kernel has room for it.
+    fn poll_with_room<T>(
+        &self,
+        cx: &mut Context<'_>,
+        mut write: impl FnMut() -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
+        loop {
+            match write() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => match self.kind() {
+                    Kind::Tcp(stream) => ready!(stream.poll_write_ready(cx))?,
+                    Kind::Unix(stream) => ready!(stream.poll_write_ready(cx))?,
+                },
+                done => return Poll::Ready(done),
+            }
+        }
+    }
+}
+
+impl Half {
+    fn shut_down(&self, sides: Shutdown) -> io::Result<()> {
+        Ok(match self {
+            Self::Tcp(half) => shutdown(half.as_ref(), sides),
+            Self::Unix(half) => shutdown(half.as_ref(), sides),
+        }?)
+    }
+
+    fn try_write(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match (self, slices) {
+            (Self::Tcp(half), [bytes]) => half.try_write(bytes),
+            (Self::Unix(half), [bytes]) => half.try_write(bytes),
+            (Self::Tcp(half), _) => half.try_write_vectored(slices),
+            (Self::Unix(half), _) => half.try_write_vectored(slices),
+        }
+    }
+}
+
+impl Waiting {
+    /// Gives the kernel all that waits; `WouldBlock` when it has no room for the rest.
+    fn send(&mut self, half: &Half) -> io::Result<()> {
+        while !self.bytes.is_empty() && self.failed.is_none() {
+            match half.try_write(&[IoSlice::new(&self.bytes)]) {
+                Ok(0) => self.failed = Some(ErrorKind::WriteZero),
+                Ok(count) => drop(self.bytes.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
+                Err(error) => {
+                    self.failed = Some(error.kind());
+                    // Whoever waits for the answer must find that there will be none. It may be closed already.
+                    let _ = half.shut_down(Shutdown::Both);
+                }
+            }
+        }
+        self.failed.map_or(Ok(()), |kind| Err(kind.into()))
+    }
+}
+
+impl Outlet {
+    /// For the outbox: sends what waits. False when it has to come again, after [`Outlet::room`].
+    pub(crate) fn deliver(&self) -> bool {
+        let mut waiting = self.waiting.lock();
+        waiting.posted =
+            waiting.send(&self.half).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        !waiting.posted
+    }
+
+    /// Waits until the kernel may take more.
+    pub(crate) async fn room(&self) -> io::Result<()> {
+        match &self.half {
+            Half::Tcp(half) => half.writable().await,
+            Half::Unix(half) => half.writable().await,
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match &mut self.get_mut().inlet {
+            Inlet::Tcp(half) => Pin::new(half).poll_read(cx, buf),
+            Inlet::Unix(half) => Pin::new(half).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let (half, mut waiting) = (&self.outlet.half, self.outlet.waiting.lock());
+        let count: usize = bufs.iter().map(|buf| buf.len()).sum();
+        let fits = waiting.bytes.len() + count <= WAITING_MAX && waiting.failed.is_none();
+        if fits && (waiting.posted || outbox::post(&self.outlet)) {
+            waiting.posted = true;
+            bufs.iter().for_each(|buf| waiting.bytes.extend_from_slice(buf));
+            return Poll::Ready(Ok(count));
+        }
+        self.poll_with_room(cx, || waiting.send(half).and_then(|()| half.try_write(bufs)))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    /// What waits is on its way.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let (half, mut waiting) = (&self.outlet.half, self.outlet.waiting.lock());
+        self.poll_with_room(cx, || {
+            waiting.send(half).and_then(|()| half.shut_down(Shutdown::Write))
+        })
+    }
+}
