@@ -6,6 +6,9 @@ use super::{LOCK_WAIT_TIMEOUT, SessionState};
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 
+/// Checks that MySQL (8.4, 9.7) turns off when they are set to DEFAULT, though a new session has them on.
+const OFF_BY_DEFAULT: [&str; 2] = ["foreign_key_checks", "unique_checks"];
+
 /// One command of a [`Restore`]; each is answered by one OK packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreCommand {
@@ -97,8 +100,12 @@ fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
     let is_usual = |name: &str| name != LOCK_WAIT_TIMEOUT;
     let (applied, wanted) = (applied.settings(), wanted.settings());
     for name in applied.variables.keys().filter(|name| is_usual(name)) {
-        if !wanted.variables.contains_key(name) {
-            push_assignment(&mut list, format_args!("@@session.{name}=DEFAULT"));
+        if wanted.variables.contains_key(name) {
+            continue;
+        }
+        match OFF_BY_DEFAULT.contains(&&**name) {
+            true => push_assignment(&mut list, format_args!("@@session.{name}=@@global.{name}")),
+            false => push_assignment(&mut list, format_args!("@@session.{name}=DEFAULT")),
         }
     }
     for (name, value) in wanted.variables.iter().filter(|(name, _)| is_usual(name)) {

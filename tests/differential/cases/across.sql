@@ -149,3 +149,10 @@ UPDATE fp SET a = a + 100 WHERE a = 1;
 SELECT * FROM fc ORDER BY a, id;
 SELECT * FROM fp ORDER BY a;
 DROP TABLE fc, fp;
+-- Checks that a session has turned off are on for the next one that gets its connections.
+CREATE TABLE fs (a INT NOT NULL PRIMARY KEY) /*!999999 SHARD BY HASH (a) */;
+SET foreign_key_checks = 0, unique_checks = 0;
+INSERT INTO fs VALUES (1);
+#! session
+SELECT @@foreign_key_checks, @@unique_checks FROM fs WHERE a = 1;
+DROP TABLE fs;
