@@ -53,7 +53,7 @@ pub(crate) enum State {
     Count(i128),
     Sum(Option<Total>),
     Average(Option<Total>, i128),
-    Extreme(Option<(Row, Part)>),
+    Extreme(Option<Box<(Row, Part)>>),
     Bits(u64),
 }
 
@@ -133,7 +133,7 @@ impl Aggregate {
             }
             (Function::Extreme { by, wanted }, State::Extreme(best)) => {
                 let part = by.part(layout, row)?;
-                let better = match (&part, &best) {
+                let better = match (&part, best.as_deref()) {
                     (Part::Null, _) => false,
                     (_, None) => true,
                     (_, Some((old, old_part))) => {
@@ -141,8 +141,8 @@ impl Aggregate {
                     }
                 };
                 if better {
-                    let old = best.take().map_or(0, |(old, _)| old.memory());
-                    *best = Some((row.clone().detached(), part));
+                    let old = best.take().map_or(0, |old| old.0.memory());
+                    *best = Some(Box::new((row.clone().detached(), part)));
                     return Ok(row.memory().saturating_sub(old));
                 }
             }
@@ -220,7 +220,7 @@ impl Aggregate {
                 let text = print_average(&sum.total(), count, decimals, column)?;
                 Ok(text.map(String::into_bytes))
             }
-            State::Extreme(Some((row, _))) => Ok(row.value(column).map(<[u8]>::to_vec)),
+            State::Extreme(Some(best)) => Ok(best.0.value(column).map(<[u8]>::to_vec)),
         }
     }
 }

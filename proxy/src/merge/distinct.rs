@@ -11,8 +11,9 @@ use shardline_router::plan::SortColumn;
 use smallvec::SmallVec;
 use std::collections::HashSet;
 
-/// What an entry of a map or set takes beside its key, roughly.
-pub(crate) const ENTRY_BYTES: usize = 64;
+/// What an entry of a map or set takes beside a long key at the worst moment: while the table doubles, there are more than
+/// three places for each.
+pub(crate) const ENTRY_BYTES: usize = 128;
 
 /// Bytes that are equal exactly for values that compare equal. Those of one number or short
 /// text need no memory of their own.

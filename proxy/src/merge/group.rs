@@ -1,7 +1,7 @@
 //! GROUP BY over the shards' groups.
 
 use super::{
-    Budget, MergeError,
+    Budget, MergeError, SORTED_BYTES,
     aggregate::{Aggregate, State},
     distinct::{ENTRY_BYTES, Identity, ValueSets},
     key::{Comparison, key_of, push_identity},
@@ -9,7 +9,6 @@ use super::{
     row::{Row, encode},
 };
 use shardline_router::plan::Grouping;
-use smallvec::SmallVec;
 use std::collections::HashMap;
 
 /// The groups so far, in the order of their first rows.
@@ -22,7 +21,8 @@ pub(crate) struct Groups {
     sets: ValueSets,
     one_row: bool,
     places: HashMap<Identity, usize>,
-    groups: Vec<Group>,
+    #[expect(clippy::vec_box, reason = "growing must not need the room of all groups twice")]
+    groups: Vec<Box<Group>>,
     scratch: Vec<u8>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Groups {
 struct Group {
     /// The row that gives what is no aggregate.
     row: Row,
-    states: SmallVec<[State; 2]>,
+    states: Box<[State]>,
 }
 
 impl Groups {
@@ -69,10 +69,11 @@ impl Groups {
             Some(place) => *place,
             None => {
                 let states_bytes = self.aggregates.len() * size_of::<State>();
-                budget.keep_row(self.scratch.len() + ENTRY_BYTES + row.memory() + states_bytes)?;
+                let kept = self.scratch.len() + ENTRY_BYTES + row.memory() + states_bytes;
+                budget.keep_row(kept + SORTED_BYTES)?;
                 self.places.insert(Identity::from_slice(&self.scratch), self.groups.len());
                 let states = self.aggregates.iter().map(Aggregate::start).collect();
-                self.groups.push(Group { row: row.clone().detached(), states });
+                self.groups.push(Box::new(Group { row: row.clone().detached(), states }));
                 self.groups.len() - 1
             }
         };
@@ -95,8 +96,9 @@ impl Groups {
         if self.one_row && self.groups.is_empty() {
             let nothing = encode(layout, std::iter::repeat_n(None, layout.columns.len()));
             let states = self.aggregates.iter().map(Aggregate::start).collect();
-            self.groups.push(Group { row: Row::parse(nothing, layout)?, states });
+            self.groups.push(Box::new(Group { row: Row::parse(nothing, layout)?, states }));
         }
+        drop((self.places, self.sets));
         let mut rows = Vec::with_capacity(self.groups.len());
         for group in self.groups {
             let mut filled = Vec::with_capacity(self.aggregates.len());

@@ -2,7 +2,7 @@
 //! row or says from which shard a row must come first.
 
 use super::{
-    Budget, MergeError, MergeLimits,
+    Budget, MergeError, MergeLimits, SORTED_BYTES,
     distinct::Distinct,
     group::Groups,
     key::{Comparison, Key, compare, key_of},
@@ -55,7 +55,7 @@ enum Stage {
     /// Everything must be read first.
     Collect(Box<Collect>),
     /// What was collected is given out.
-    GiveOut(std::vec::IntoIter<Row>),
+    GiveOut(std::vec::IntoIter<Bytes>),
 }
 
 #[derive(Debug)]
@@ -238,9 +238,7 @@ impl Merger {
                     }
                 }
                 Stage::GiveOut(rows) => {
-                    return Ok(rows
-                        .next()
-                        .map_or(Step::Done, |row| Step::Row(row.visible(layout))));
+                    return Ok(rows.next().map_or(Step::Done, Step::Row));
                 }
             }
         }
@@ -266,7 +264,7 @@ impl Collect {
                     None => true,
                 };
                 if wanted {
-                    budget.keep_bytes(row.memory())?;
+                    budget.keep_bytes(row.memory() + SORTED_BYTES)?;
                     self.rows.push(row.detached());
                 }
                 Ok(())
@@ -274,30 +272,31 @@ impl Collect {
         }
     }
 
-    fn finish(&mut self, layout: &Layout, budget: &mut Budget) -> Result<Vec<Row>, MergeError> {
-        let rows = match self.groups.take() {
-            Some(groups) => {
+    fn finish(&mut self, layout: &Layout, budget: &mut Budget) -> Result<Vec<Bytes>, MergeError> {
+        let rows = match (self.groups.take(), self.distinct.take()) {
+            (Some(groups), Some(mut distinct)) => {
                 let mut kept = Vec::new();
                 for row in groups.finish(layout)? {
-                    let wanted = match &mut self.distinct {
-                        Some(distinct) => distinct.is_new(layout, &row, budget)?,
-                        None => true,
-                    };
-                    if wanted {
+                    if distinct.is_new(layout, &row, budget)? {
                         kept.push(row);
                     }
                 }
                 kept
             }
-            None => std::mem::take(&mut self.rows),
+            (Some(groups), None) => groups.finish(layout)?,
+            (None, _) => std::mem::take(&mut self.rows),
         };
-        if self.order_by.is_empty() {
-            return Ok(rows);
+        let mut keys: Vec<Key> = Vec::with_capacity(rows.len());
+        for row in &rows {
+            keys.push(key_of(&self.order_by, layout, row)?);
         }
-        let keys = rows.iter().map(|row| key_of(&self.order_by, layout, row));
-        let keys: Vec<Key> = keys.collect::<Result<_, _>>()?;
-        let mut keyed: Vec<(Row, Key)> = rows.into_iter().zip(keys).collect();
-        keyed.sort_by(|one, other| compare(&self.order_by, (&one.0, &one.1), (&other.0, &other.1)));
-        Ok(keyed.into_iter().map(|(row, _)| row).collect())
+        let mut order: Vec<usize> = (0..rows.len()).collect();
+        let keyed = |place: &usize| (&rows[*place], &keys[*place]);
+        order.sort_by(|one, other| compare(&self.order_by, keyed(one), keyed(other)));
+        let mut rows: Vec<Option<Row>> = rows.into_iter().map(Some).collect();
+        Ok(order
+            .into_iter()
+            .filter_map(|place| Some(rows[place].take()?.visible(layout)))
+            .collect())
     }
 }

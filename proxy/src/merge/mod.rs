@@ -105,6 +105,9 @@ pub enum MergeError {
     },
 }
 
+/// What a row takes while it is put in order, beside what it took to collect it.
+const SORTED_BYTES: usize = size_of::<(row::Row, key::Key)>();
+
 /// Counts what a merge keeps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
