@@ -124,8 +124,11 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
+        let said = cause.to_string();
+        // Some errors say their causes themselves.
+        if !text.ends_with(&said) {
+            text += &format!(": {said}");
+        }
         source = cause.source();
     }
     text

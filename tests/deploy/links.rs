@@ -113,6 +113,7 @@ async fn under_clients(hosts: &Hosts) -> Result<()> {
         // A replica that has just begun to follow does not count yet.
         tokio::time::sleep(SOON).await;
     }
+    without_a_majority(hosts, &clients).await?;
     let seen = clients.finish().await?;
     println!(
         "{} writes acknowledged, {} unknown, {} refused, {} transfers",
@@ -124,6 +125,32 @@ async fn under_clients(hosts: &Hosts) -> Result<()> {
     ensure!(seen.acknowledged.len() > 1_000, "hardly any load");
     witness::check(&proxies[0], &seen).await?;
     wait::until("replicas have what primaries have", HEALTHY, || async { equal(hosts) }).await
+}
+
+/// Two of three metadata nodes stand still for longer than leases last.
+async fn without_a_majority(hosts: &Hosts, clients: &Clients) -> Result<()> {
+    let tell = |name: &str| {
+        let command = format!("systemctl kill --signal={name} shardline-meta");
+        HOSTS[1..].iter().try_for_each(|host| hosts.said(host, &command).map(|_| ()))
+    };
+    tell("STOP")?;
+    wait::until("no proxy serves", BACK, || async {
+        ensure!(
+            clients.success_after(Place::One, Instant::now(), SOON * 2).await.is_err(),
+            "one does"
+        );
+        Ok(())
+    })
+    .await?;
+    tell("CONT")?;
+    clients.success_after(Place::One, Instant::now(), BACK).await?;
+    wait::until("the journal says it", BACK, || async {
+        let journal = hosts.said("db1", "shardline shard journal -o json")?;
+        ensure!(journal.contains("no majority of the metadata nodes"), "{journal}");
+        Ok(())
+    })
+    .await?;
+    healthy(hosts).await
 }
 
 /// Something happens, or ends.

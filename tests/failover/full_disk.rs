@@ -3,13 +3,13 @@
 use crate::world::World;
 use anyhow::{Context, Result, ensure};
 use shardline_tests::{folder::Folder, sql, wait};
-use std::{fs, process::Command, time::Duration};
+use std::{process::Command, time::Duration};
 
 /// Clients of a server with a full disk wait for so long at most.
 const BACK: Duration = Duration::from_secs(20);
 
 /// The library that makes disks full.
-fn library(folder: &Folder) -> Result<String> {
+pub(crate) fn library(folder: &Folder) -> Result<String> {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/failover/full_disk.c");
     let library = folder.path().join("full_disk.so").display().to_string();
     let made = Command::new("cc")
@@ -29,8 +29,7 @@ async fn a_primary_with_a_full_disk_is_replaced() -> Result<()> {
     let mut client = world.cluster.connect().await?;
     sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 1, 1)"]).await?;
     let primary = world.primary("s1").await?;
-    let full = world.cluster.dir().join("shards").join(&primary.name).join("full");
-    fs::write(&full, "")?;
+    world.fill_disk(&primary)?;
     wait::until("writes go on", BACK, || async {
         let mut client = world.cluster.connect().await?;
         let again = "INSERT INTO f.entry VALUES (1, 2, 1) ON DUPLICATE KEY UPDATE n = 1";

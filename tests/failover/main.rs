@@ -15,6 +15,7 @@ mod zones;
 use anyhow::{Context, Result, ensure};
 use faults::Fault;
 use shardline_tests::{
+    folder::Folder,
     random::{Random, number, seed},
     sql, wait,
     witness::{Clients, Place},
@@ -38,7 +39,8 @@ const SOON: Duration = Duration::from_secs(5);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_acknowledged_is_lost() -> Result<()> {
     let mut random = Random::new(seed("SHARDLINE_FAILOVER_SEED"));
-    let world = World::start(2).await?;
+    let folder = Folder::new()?;
+    let world = World::start_with(2, &[("LD_PRELOAD", &full_disk::library(&folder)?)]).await?;
     let clients = Clients::start(&world.options());
     let until = Instant::now() + Duration::from_secs(number("SHARDLINE_FAILOVER_SECONDS", SECONDS));
     let (mut outages, mut faults) = (Vec::new(), 0);
@@ -49,7 +51,9 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         let replaced = world.noted(place, WINDOW, "has taken the place of").await?;
         let fault = match Fault::choose(&mut random) {
             // After eight times within five minutes nobody takes over by itself any more.
-            Fault::KillPrimary | Fault::StopPrimary if replaced >= 7 => Fault::ReadOnlyPrimary,
+            Fault::KillPrimary | Fault::StopPrimary | Fault::FullPrimary if replaced >= 7 => {
+                Fault::ReadOnlyPrimary
+            }
             fault => fault,
         };
         let healthy = random.below(4) != 0;

@@ -93,6 +93,36 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Result<()> {
+    let world = World::start(2).await?;
+    world.healthy().await?;
+    world.command(&["failover", "suggest"]).await?;
+    let primary = world.primary("s1").await?;
+    let pid = world.pid(&primary)?;
+    signal(pid, Signal::STOP)?;
+    journal_says(&world, "the policy is suggest").await?;
+    for number in [1, 2] {
+        let mut connection = world.connect(&other(&world, number).await?).await?;
+        if shardline_tests::server::is_mysql() {
+            sql::run(&mut connection, &["SET GLOBAL super_read_only = OFF"]).await?;
+        }
+        sql::run(&mut connection, &[format!("INSERT INTO f.entry VALUES (1, 3000, {number})")])
+            .await?;
+    }
+    world.command(&["failover", "auto"]).await?;
+    let refusal = "none has all that the others have";
+    journal_says(&world, refusal).await?;
+    // It is tried twice a second.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let journal = world.journal().await?;
+    ensure!(journal.matches(refusal).count() == 1, "{journal}");
+    ensure!(world.primary("s1").await?.name == primary.name, "it was replaced nevertheless");
+    // What the journal says to do.
+    signal(pid, Signal::CONT)?;
+    world.healthy().await
+}
+
 async fn other(world: &World, number: usize) -> Result<crate::world::Server> {
     let servers = world.servers("s1").await?;
     servers.into_iter().nth(number).context("a replica")

@@ -14,7 +14,7 @@ use shardline_tests::{
 };
 use std::{
     collections::BTreeSet,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -99,7 +99,7 @@ impl World {
         let at = if fault.is_of_primary() { 0 } else { 1 + random.below(2) };
         let server = servers.get(at).context("a replica")?;
         let at = Instant::now();
-        let mut stopped = None;
+        let (mut stopped, mut full) = (None, None);
         match fault {
             Fault::KillPrimary | Fault::KillReplica => {
                 // One that is just being started again counts as killed.
@@ -113,6 +113,10 @@ impl World {
                     stopped = Some(pid);
                 }
             }
+            Fault::FullPrimary => {
+                stopped = self.pid(server).ok();
+                full = Some(self.fill_disk(server)?);
+            }
             Fault::ReadOnlyPrimary => {
                 let set = async {
                     let mut connection = self.connect(server).await?;
@@ -122,7 +126,14 @@ impl World {
                 let _ = tokio::time::timeout(Duration::from_secs(2), set).await;
             }
         }
-        Ok(Struck { server: server.name.clone(), at, stopped })
+        Ok(Struck { server: server.name.clone(), at, stopped, full })
+    }
+
+    /// The disk of a server that was started with [`crate::full_disk::library`] is full until this file is removed.
+    pub(crate) fn fill_disk(&self, server: &Server) -> Result<PathBuf> {
+        let full = self.cluster.dir().join("shards").join(&server.name).join("full");
+        std::fs::write(&full, "")?;
+        Ok(full)
     }
 
     /// Waits until every replica follows its primary, which takes writes.

@@ -1,4 +1,4 @@
-//! kill -9 of the metadata leader under load: no data statement fails.
+//! Metadata nodes are killed and frozen: no data statement fails as long as leases last.
 
 use crate::cluster_with_tables;
 use anyhow::{Result, ensure};
@@ -69,5 +69,31 @@ async fn statements_go_on_while_the_leader_is_frozen() -> Result<()> {
     cluster.meta[leader].process.thaw()?;
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.error.is_some()).collect();
     ensure!(failed.is_empty() && outcomes.len() > 50, "{failed:?} of {}", outcomes.len());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_any_node_statements_go_on_while_the_lease_lasts() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 5, proxies: 1, ..ClusterConfig::default() };
+    let mut cluster = cluster_with_tables(config).await?;
+    let mut client = cluster.connect(0).await?;
+    for node in &mut cluster.meta {
+        node.process.kill().await?;
+    }
+    sql::run(&mut client, &["INSERT INTO d.t VALUES (1, 0)"]).await?;
+    wait::until("the lease is over", Duration::from_secs(20), || async {
+        let error = cluster.connect(0).await.err().map(|error| format!("{error:#}"));
+        ensure!(error.as_ref().is_some_and(|text| text.contains("SL9101")), "{error:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO d.t VALUES (2, 0)").await? == 9101);
+    // Three of five are enough, and the session is still there.
+    for node in &mut cluster.meta[..3] {
+        node.restart().await?;
+    }
+    cluster.wait_proxy(0).await?;
+    sql::run(&mut client, &["CREATE TABLE d.afterwards (id INT)"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "1");
     Ok(())
 }

@@ -30,7 +30,7 @@ const READY: Duration = Duration::from_secs(180);
 pub struct ClusterConfig {
     /// Shards, one server each.
     pub shards: usize,
-    /// Metadata nodes: 1 or 3.
+    /// Metadata nodes.
     pub meta: usize,
     /// Proxies.
     pub proxies: usize,

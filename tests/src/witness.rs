@@ -189,7 +189,8 @@ impl Clients {
         loop {
             let last = *successes.borrow_and_update();
             if last > after {
-                return Ok(last);
+                // Not when it was begun: it may have waited in a proxy for all of an outage.
+                return Ok(Instant::now());
             }
             if self.running.iter().any(JoinHandle::is_finished) {
                 bail!("a client has ended");

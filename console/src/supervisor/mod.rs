@@ -18,6 +18,7 @@ pub mod group;
 mod simulation;
 
 pub mod member;
+mod outage;
 
 mod failover;
 pub(crate) mod provision;
@@ -28,6 +29,7 @@ pub use switchover::Switched;
 
 use crate::{exit::chain, up::servers::LocalShards};
 use member::Member;
+use outage::Outage;
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::{ClusterStatus, MetaClient, ProposeError};
@@ -179,8 +181,18 @@ impl Supervisor {
     /// Watches until it is told to stop.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
         let tasks = Tasks::new("supervisor", &stop);
+        let mut outage = Outage::default();
         loop {
-            let part = self.find_part().await;
+            let asked = Instant::now();
+            let status = self.status().await.ok().filter(|status| status.confirmed);
+            let part = self.find_part(status.as_ref());
+            if let Some(text) =
+                outage.step(asked..Instant::now(), status.is_some(), part == Part::Leader)
+            {
+                for shard in self.catalog().shards.values().filter(|one| !one.replicas.is_empty()) {
+                    self.note(shard, NoteKind::Refused, &text).await;
+                }
+            }
             let before = std::mem::replace(&mut *self.part.lock(), part);
             if before != part {
                 tracing::info!(?part, "supervisor of replica groups");
@@ -225,13 +237,9 @@ impl Supervisor {
 
     /// The live lease with the smallest id leads, as a majority confirms. As long as none does nobody leads, and
     /// whoever looked on still does.
-    async fn find_part(&self) -> Part {
+    fn find_part(&self, confirmed: Option<&ClusterStatus>) -> Part {
         let mine = self.incarnation.get().and_then(|incarnation| incarnation());
-        let status = self.meta.cluster_status().await;
-        let (Some(mine), Ok(status)) = (mine, status) else { return self.part().looks_on() };
-        if !status.confirmed {
-            return self.part().looks_on();
-        }
+        let (Some(mine), Some(status)) = (mine, confirmed) else { return self.part().looks_on() };
         let own = status.leases.iter().find(|lease| lease.incarnation == mine);
         let before =
             own.map(|own| status.leases.iter().filter(|one| one.proxy < own.proxy).count());
@@ -256,6 +264,12 @@ impl Supervisor {
     async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
         tracing::warn!(shard = %shard.name, %kind, "{text}");
         let cut = text.floor_char_boundary(NOTE_BYTES_MAX);
+        // What is tried again and again would push all that has led to it out of the journal.
+        let supervision = self.meta.catalog().supervision.clone();
+        let last = supervision.journal.iter().rfind(|note| note.shard == shard.id);
+        if kind == NoteKind::Refused && last.is_some_and(|note| note.text == text[..cut]) {
+            return;
+        }
         let change = Change::NoteSupervision {
             shard: shard.id,
             at_unix_s: crate::operations::unix_s(),

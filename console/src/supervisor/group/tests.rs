@@ -1,0 +1,62 @@
+//! Single judgements, and what the journal is told of those that refuse.
+
+use super::*;
+
+fn address(port: u16) -> ServerAddress {
+    ServerAddress { host: "db".into(), port, socket: None }
+}
+
+fn look(disk_full: bool) -> Look {
+    let history = History::parse("0-1-7").expect("a history");
+    let leads = Status { disk_full, semi_sync: true, waits_for_replica: true, ..Status::default() };
+    let replication = Replication {
+        source: "db:1".into(),
+        connected: true,
+        receiving: true,
+        applying: true,
+        by_gtid: true,
+        ..Replication::default()
+    };
+    let follows = Status {
+        read_only: true,
+        acknowledges: true,
+        replication: Some(replication),
+        ..Status::default()
+    };
+    let seen = |port, status| {
+        let status = Status { history: history.clone(), uptime_s: 9, ..status };
+        Seen { address: address(port), answer: Answer::Status(Box::new(status)), near: false }
+    };
+    Look { primary: seen(1, leads), replicas: vec![seen(2, follows)], distant: false }
+}
+
+#[test]
+fn a_primary_without_room_is_replaced_though_it_answers() {
+    let (mut group, start) = (Group::new(Rules::default()), Instant::now());
+    let mut step = |ms: u64, full| {
+        let now = start + Duration::from_millis(ms);
+        let commands = group.step(now, &look(full), None, FailoverPolicy::Auto);
+        commands.into_iter().any(|command| matches!(command, Command::BeginFailover(_)))
+    };
+    assert!((0..5).all(|turn| !step(turn * 200, false)));
+    // For a moment that may be.
+    assert!((5..12).all(|turn| !step(turn * 200, true)));
+    assert!(step(3_000, true));
+    assert!(!step(3_200, false), "there is room again");
+}
+
+#[test]
+fn a_shard_whose_primaries_die_one_after_the_other_is_left_alone_for_a_while() {
+    let (rules, start) = (Rules::default(), Instant::now());
+    let mut group = Group::new(rules);
+    (0..rules.failovers_max).for_each(|_| group.promoted(start, &address(1), &[address(2)]));
+    let mut step = |second: u64, full| {
+        group.step(start + Duration::from_secs(second), &look(full), None, FailoverPolicy::Auto)
+    };
+    let begins = |command: &Command| matches!(command, Command::BeginFailover(_));
+    let refuses = |command: &&Command| matches!(command, Command::Note(NoteKind::Refused, text) if text.contains("replaced 8 times"));
+    let commands: Vec<Command> = (0..20).flat_map(|second| step(second, second > 4)).collect();
+    assert!(!commands.iter().any(begins), "{commands:?}");
+    assert_eq!(commands.iter().filter(refuses).count(), 1, "{commands:?}");
+    assert!(step(rules.flapping_window.as_secs() + 1, true).iter().any(begins));
+}
