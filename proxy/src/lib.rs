@@ -2,6 +2,7 @@
 //! clients take for one MySQL server. Modules in reading order.
 
 pub mod config;
+pub mod difference;
 pub mod error;
 pub mod server;
 

@@ -4,9 +4,10 @@
 use shardline_router::plan::{ColumnRef, Merge};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
-    row::TextRow,
-    value::ColumnType,
+    row::{BinaryColumn, BinaryRow, TextRow},
+    value::{ColumnType, Value},
 };
+use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Rows that are shown of an answer that differs.
@@ -21,6 +22,8 @@ pub(crate) struct Summed {
     texts_vary: bool,
     /// Whether each column counts; empty before they are known.
     counts: Vec<bool>,
+    /// Their types.
+    columns: Vec<BinaryColumn>,
     rows: u64,
     sum: u64,
     shown: Vec<String>,
@@ -39,7 +42,15 @@ impl Summed {
             keys.chain(aggregates).collect()
         });
         let texts_vary = merge.grouping.is_some() || merge.distinct.is_some();
-        Self { of_groups, texts_vary, counts: Vec::new(), rows: 0, sum: 0, shown: Vec::new() }
+        Self {
+            of_groups,
+            texts_vary,
+            counts: Vec::new(),
+            columns: Vec::new(),
+            rows: 0,
+            sum: 0,
+            shown: Vec::new(),
+        }
     }
 
     /// The same without rows.
@@ -57,6 +68,9 @@ impl Summed {
             exact && told && !(text && self.texts_vary)
         };
         self.counts = columns.iter().enumerate().map(counts).collect();
+        let typed =
+            |one: &ColumnDefinition| BinaryColumn { kind: one.kind, unsigned: one.unsigned() };
+        self.columns = columns.iter().map(typed).collect();
     }
 
     /// Adds a row of the text protocol.
@@ -64,9 +78,19 @@ impl Summed {
         self.add_values(TextRow::new(row).map(|value| value.ok().flatten()));
     }
 
+    /// Adds a row of the binary protocol, as its text would count.
+    pub(crate) fn add_binary(&mut self, row: &[u8]) {
+        let columns = self.columns.clone();
+        let values = BinaryRow::new(row, &columns).into_iter().flatten();
+        let texts: Vec<_> = values.map(|value| text_of(value.ok()?)).collect();
+        self.add_values(texts.iter().map(|text| text.as_deref()));
+    }
+
     /// Adds a row of these values.
     pub(crate) fn add_values<'v>(&mut self, values: impl Iterator<Item = Option<&'v [u8]>>) {
         let (mut hash, mut shown) = (0, Vec::new());
+        let values =
+            values.zip(&self.columns).map(|(value, column)| Some(unpadded(value?, column.kind)));
         for (value, _) in values.zip(&self.counts).filter(|(_, counts)| **counts) {
             hash = match value {
                 Some(value) => xxh3_64_with_seed(value, hash),
@@ -88,9 +112,48 @@ impl Summed {
         (self.rows, self.sum) == (other.rows, other.sum)
     }
 
+    /// It in words, without a value of its rows.
+    pub(crate) fn digest(&self) -> String {
+        format!("{} rows with checksum {:016x}", self.rows, self.sum)
+    }
+
     /// It in words, with its first rows.
     pub(crate) fn told(&self) -> String {
         format!("{} rows: {}", self.rows, self.shown.join("; "))
+    }
+}
+
+fn text_of(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
+    let text = match value {
+        // Floating-point numbers do not count.
+        Value::Null | Value::Float(_) | Value::Double(_) => return None,
+        Value::Bytes(bytes) => return Some(bytes.into()),
+        Value::Int(number) => number.to_string(),
+        Value::UInt(number) => number.to_string(),
+        Value::Date(date) => date.date_text(),
+        Value::DateTime(moment) => moment.to_string(),
+        Value::Time(time) => time.to_string(),
+    };
+    Some(text.into_bytes().into())
+}
+
+/// A value without the zeros that its column's width asks for, which the binary protocol does not send.
+fn unpadded(mut text: &[u8], kind: ColumnType) -> &[u8] {
+    use ColumnType::{DateTime, Int24, Long, LongLong, Short, Time, Timestamp, Tiny, Year};
+    match kind {
+        Tiny | Short | Int24 | Long | LongLong | Year => {
+            while let [b'0', _, ..] = text {
+                text = &text[1..];
+            }
+            text
+        }
+        Time | DateTime | Timestamp if text.contains(&b'.') => {
+            while let Some(shorter) = text.strip_suffix(b"0") {
+                text = shorter;
+            }
+            text.strip_suffix(b".").unwrap_or(text)
+        }
+        _ => text,
     }
 }
 

@@ -197,7 +197,7 @@ fn derived(
     // Two references may have asked for the same.
     edits.sort_by_key(|edit| (edit.pieces.start, edit.pieces.end));
     edits.dedup_by_key(|edit| (edit.pieces.start, edit.pieces.end));
-    Splicer { pieces, edits, params: None }.text(0..pieces.len())
+    Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len())
 }
 
 /// Select items without an alias are called by their text, which changes with the views in it.

@@ -79,7 +79,7 @@ impl Display for Compute {
                 }
             }
         }
-        if let Some(groups) = &self.groups {
+        for groups in &self.groups {
             let TableName { database, table } = &groups.table;
             write!(f, "\n  fill {database}.{table} with groups")?;
             parts(f, &groups.scatter.parts)?;

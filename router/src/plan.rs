@@ -99,6 +99,8 @@ pub struct Traits {
     pub assigns_variables: bool,
     /// It asks for or gives up locks by name (GET_LOCK), which the session keeps on a connection of their own.
     pub locks_names: bool,
+    /// It inserts one row or fails, so that the server's insert id is the value that it is sent.
+    pub inserts_one_row: bool,
 }
 
 /// A read on several shards.
@@ -106,12 +108,23 @@ pub struct Traits {
 pub struct Scatter {
     /// The statement for each shard; parameters are already literals.
     pub parts: Vec<ShardStatement>,
+    /// The same for any of them with `?` for the values, so that it is prepared once and not for each execution.
+    pub prepared: Option<Box<PreparedPart>>,
     /// How the results become one.
     pub merge: Merge,
     /// What it does.
     pub traits: Traits,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
+}
+
+/// What every shard of a [`Scatter`] may execute in place of its part.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PreparedPart {
+    /// The text.
+    pub sql: Vec<u8>,
+    /// It has so many of the statement's parameters, from the first on; at least one.
+    pub parameters: usize,
 }
 
 /// One shard's share of a statement.

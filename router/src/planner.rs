@@ -13,6 +13,7 @@ pub(crate) mod lookup;
 pub(crate) mod modify;
 pub(crate) mod named_lock;
 pub(crate) mod nested;
+mod part;
 pub(crate) mod rehearse;
 pub(crate) mod scatter;
 pub(crate) mod select;
@@ -20,6 +21,7 @@ pub(crate) mod shape;
 pub(crate) mod strangers;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod union;
 pub(crate) mod untold;
 
 use crate::{

@@ -9,6 +9,9 @@ use crate::{
 use shardline_model::key::Literal;
 use std::ops::Range;
 
+/// What edits usually add to a text.
+const EDITS_BYTES: usize = 32;
+
 /// A replacement of pieces. An empty range inserts before its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Edit {
@@ -16,11 +19,42 @@ pub(crate) struct Edit {
     pub(crate) text: Vec<u8>,
 }
 
+/// Edits in the order of their places, so that a text with one in each of many rows is made in one pass. They do not overlap; those
+/// at one place keep the order in which they came.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Edits(Vec<Edit>);
+
+impl From<Vec<Edit>> for Edits {
+    fn from(mut edits: Vec<Edit>) -> Self {
+        edits.sort_by_key(|edit| edit.pieces.start);
+        Self(edits)
+    }
+}
+
+impl Edits {
+    pub(crate) fn push(&mut self, edit: Edit) {
+        let place = self.0.partition_point(|before| before.pieces.start <= edit.pieces.start);
+        self.0.insert(place, edit);
+    }
+
+    pub(crate) fn extend(&mut self, edits: Vec<Edit>) {
+        edits.into_iter().for_each(|edit| self.push(edit));
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl FnMut(&Edit) -> bool) {
+        self.0.retain(keep);
+    }
+
+    /// Takes out those that replace nothing.
+    pub(crate) fn take_insertions(&mut self) -> Vec<Edit> {
+        self.0.extract_if(.., |edit| edit.pieces.is_empty()).collect()
+    }
+}
+
 /// Pieces, edited and with parameters written out.
 pub(crate) struct Splicer<'a> {
     pub(crate) pieces: &'a Pieces<'a>,
-    /// In any order; they do not overlap.
-    pub(crate) edits: Vec<Edit>,
+    pub(crate) edits: Edits,
     /// Values for `?`; None leaves them.
     pub(crate) params: Option<&'a [Literal<'a>]>,
 }
@@ -28,16 +62,20 @@ pub(crate) struct Splicer<'a> {
 impl<'a> Splicer<'a> {
     /// The same with more edits, which come before others at the same place.
     pub(crate) fn with(&self, more: Vec<Edit>) -> Splicer<'a> {
-        let edits = more.into_iter().chain(self.edits.iter().cloned()).collect();
-        Splicer { pieces: self.pieces, edits, params: self.params }
+        let edits: Vec<Edit> = more.into_iter().chain(self.edits.0.iter().cloned()).collect();
+        Splicer { pieces: self.pieces, edits: edits.into(), params: self.params }
     }
 
     /// Appends a copy of `range`. Insertions at the range's end belong to it.
     pub(crate) fn copy(&self, range: Range<usize>, text: &mut Vec<u8>) {
         let mut index = range.start;
+        let mut edits = self.edits.0.as_slice();
         while index <= range.end {
-            for edit in self.edits.iter().filter(|e| e.pieces.is_empty() && e.pieces.start == index)
-            {
+            if edits.first().is_some_and(|edit| edit.pieces.start < index) {
+                edits = &edits[edits.partition_point(|edit| edit.pieces.start < index)..];
+            }
+            let mut here = edits.iter().take_while(move |edit| edit.pieces.start == index);
+            for edit in here.clone().filter(|edit| edit.pieces.is_empty()) {
                 space(text);
                 text.extend_from_slice(&edit.text);
                 text.push(b' ');
@@ -45,9 +83,7 @@ impl<'a> Splicer<'a> {
             if index == range.end {
                 return;
             }
-            let replaced =
-                self.edits.iter().find(|e| !e.pieces.is_empty() && e.pieces.start == index);
-            if let Some(edit) = replaced {
+            if let Some(edit) = here.find(|edit| !edit.pieces.is_empty()) {
                 space(text);
                 text.extend_from_slice(&edit.text);
                 text.push(b' ');
@@ -61,7 +97,8 @@ impl<'a> Splicer<'a> {
 
     /// A copy of `range`.
     pub(crate) fn text(&self, range: Range<usize>) -> Vec<u8> {
-        let mut text = Vec::new();
+        let bytes = self.pieces.end_of(range.end).saturating_sub(self.pieces.start_of(range.start));
+        let mut text = Vec::with_capacity(bytes + EDITS_BYTES);
         self.copy(range, &mut text);
         while text.last() == Some(&b' ') {
             text.pop();

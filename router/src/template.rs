@@ -30,6 +30,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+mod clock;
 mod read;
 
 pub use crate::{planner::holds::Waits, statement_digest::StatementDigest};
@@ -137,6 +138,7 @@ pub struct Template {
     holds: Holds,
     /// What an account needs for it, once it was asked for.
     needs: OnceLock<Box<[Need]>>,
+    reads_clock: OnceLock<bool>,
 }
 
 impl Template {
@@ -157,7 +159,8 @@ impl Template {
         };
         let (parameter_count, mode) = (pieces.parameters, pieces.mode);
         let digest = StatementDigest::default();
-        Self { digest, form, calls, parameter_count, mode, traits, holds, needs: OnceLock::new() }
+        let (needs, reads_clock) = Default::default();
+        Self { digest, form, calls, parameter_count, mode, traits, holds, needs, reads_clock }
     }
 
     /// A template of a plan that no value changes: schema changes and statements of the
@@ -185,6 +188,7 @@ impl Template {
             traits,
             holds,
             needs: OnceLock::new(),
+            reads_clock: OnceLock::new(),
         }
     }
 
@@ -465,8 +469,8 @@ pub(crate) fn alias(pieces: &Pieces<'_>, item: &Range<usize>) -> Edit {
 
 /// Makes the texts of one execution.
 pub(crate) struct Editor<'a> {
-    template: &'a Template,
-    input: &'a BindInput<'a>,
+    pub(crate) template: &'a Template,
+    pub(crate) input: &'a BindInput<'a>,
 }
 
 impl<'a> Editor<'a> {
@@ -499,7 +503,7 @@ impl<'a> Editor<'a> {
             edits.extend(self.aliases(form, pieces, literal));
         }
         let params = if literal { self.input.params } else { None };
-        Splicer { pieces, edits, params }
+        Splicer { pieces, edits: edits.into(), params }
     }
 
     /// Aliases for select items whose text changes, so that their columns keep their names.

@@ -127,7 +127,7 @@ impl Touches {
 pub(crate) struct Touching {
     /// The databases of the tables that are written or locked.
     pub(crate) databases: Box<[Arc<str>]>,
-    written: Box<[Arc<TableName>]>,
+    pub(crate) written: Box<[Arc<TableName>]>,
     rows: Rows,
 }
 

@@ -26,7 +26,11 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize) -> Result<Seen> 
             "CREATE TABLE {name} (id BIGINT NOT NULL AUTO_INCREMENT, k INT NOT NULL, v INT, {keys})"
         );
         shardline_tests::sql::run(&mut pair.plain, &[&create]).await?;
-        shardline_tests::sql::run(&mut pair.sharded, &[&format!("{create} {clause}")]).await?;
+        shardline_tests::sql::run(
+            &mut pair.sharded,
+            &[&bench.placed(format!("{create} {clause}"))],
+        )
+        .await?;
     }
     let mut given = 1_000_000;
     for number in 0..count {

@@ -37,17 +37,27 @@ const ROWS: i64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_server_and_three_shards_answer_alike() -> Result<()> {
+    generated(3).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_server_and_one_shard_answer_alike() -> Result<()> {
+    generated(1).await
+}
+
+/// Random statements on random tables.
+async fn generated(shards: usize) -> Result<()> {
     let seed = number("SHARDLINE_SEED", 1);
     let count = usize::try_from(number("SHARDLINE_STATEMENTS", STATEMENTS as u64))?;
-    let bench = pair::Bench::start().await?;
+    let bench = pair::Bench::start(shards).await?;
     let mut random = Random::part(seed, 1);
     let tables = table::tables(&mut random);
     let mut pair = bench.pair().await?;
     let mut dump = String::new();
     for table in &tables {
-        dump += &format!("{};\n", table.create(true));
+        dump += &format!("{};\n", bench.placed(table.create(true)));
         shardline_tests::sql::run(&mut pair.plain, &[&table.create(false)]).await?;
-        shardline_tests::sql::run(&mut pair.sharded, &[&table.create(true)]).await?;
+        shardline_tests::sql::run(&mut pair.sharded, &[&bench.placed(table.create(true))]).await?;
         for insert in table.fill(&mut random, ROWS) {
             pair.set(&insert).await?;
             dump += &format!("{insert};\n");
@@ -57,25 +67,28 @@ async fn one_server_and_three_shards_answer_alike() -> Result<()> {
     if let Some(path) = std::env::var_os("SHARDLINE_DUMP") {
         std::fs::write(path, dump)?;
     }
-    let mut seen = cases::run(&bench).await?;
+    // Hand-written cases name shards.
+    let mut seen = if shards > 1 { cases::run(&bench).await? } else { pair::Seen::default() };
     seen.add(reads::run(&bench, seed, count, &tables).await?);
     seen.add(writes::run(&bench, seed, count / 3, &tables).await?);
     seen.add(ids::run(&bench, seed, count / 10).await?);
-    bench.check_itself(&mut seen).await?;
+    if shards > 1 {
+        bench.check_itself(&mut seen).await?;
+    }
     let names: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
     writes::places(&bench, &names).await?;
-    judge(&format!("seed {seed}"), &seen)
+    judge(&format!("seed {seed}, {shards} shards"), &seen)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reports_over_everything_answer_alike() -> Result<()> {
-    let bench = pair::Bench::start().await?;
+    let bench = pair::Bench::start(3).await?;
     judge("TPC-H", &tpch::run(&bench).await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_servers_own_tests_answer_alike() -> Result<()> {
-    let bench = pair::Bench::start().await?;
+    let bench = pair::Bench::start(3).await?;
     let mut seen = corpus::run(&bench).await?;
     // What is refused is told file by file; the list is in docs/sql-surface.md.
     seen.refusals.clear();

@@ -1,4 +1,4 @@
-//! The two sides: one plain server, and a cluster of three shards with a proxy.
+//! The two sides: one plain server, and a cluster with a proxy.
 
 use crate::{
     answer::{self, Answer, Statement},
@@ -18,8 +18,8 @@ pub(crate) struct Bench {
 pub(crate) const DATABASE: &str = "shop";
 
 impl Bench {
-    pub(crate) async fn start() -> Result<Self> {
-        let config = ClusterConfig { shards: 3, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    pub(crate) async fn start(shards: usize) -> Result<Self> {
+        let config = ClusterConfig { shards, meta: 1, proxies: 1, ..ClusterConfig::default() };
         let (cluster, plain) = tokio::join!(Cluster::start(config), Server::start());
         let bench = Self { cluster: cluster?, plain: plain? };
         let mut pair = bench.connect(None).await?;
@@ -42,6 +42,12 @@ impl Bench {
                 .push(format!("{different} of {checked} reads that were answered twice"));
         }
         Ok(sharded.disconnect().await?)
+    }
+
+    /// A definition for three shards as this cluster takes it: the first shard stands in for those that it lacks.
+    pub(crate) fn placed(&self, sql: String) -> String {
+        let lacking = self.cluster.shards.len() + 1..=3;
+        lacking.fold(sql, |sql, shard| sql.replace(&format!("ON s{shard}"), "ON s1"))
     }
 
     /// A session on each side.

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use shardline_console::local::leftover;
-use shardline_tests::{UpCluster, wait};
+use shardline_tests::{UpCluster, sql, wait};
 use std::time::Duration;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -79,12 +79,12 @@ async fn mail_server() -> Result<(String, mpsc::Receiver<String>)> {
     Ok((url, letters))
 }
 
-/// Waits for what is told of an alarm about the shard.
-async fn told(bodies: &mut mpsc::Receiver<Value>, state: &str) -> Result<Value> {
+/// Waits for what is told of an alarm of a rule.
+async fn told(bodies: &mut mpsc::Receiver<Value>, rule: &str, state: &str) -> Result<Value> {
     let wanted = async {
         loop {
             let body = bodies.recv().await.context("the receiver has ended")?;
-            if body["state"] == state && body["alarm"]["rule"] == "server_down" {
+            if body["state"] == state && body["alarm"]["rule"] == rule {
                 return Ok(body);
             }
         }
@@ -126,7 +126,7 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     let pid = pids.first().and_then(|pid| Pid::from_raw(i32::try_from(*pid).ok()?));
     kill_process(pid.context("a process")?, Signal::KILL)?;
 
-    let body = told(&mut bodies, "raised").await?;
+    let body = told(&mut bodies, "server_down", "raised").await?;
     ensure!(body["alarm"]["subject"].as_str().is_some_and(|it| it.starts_with("s2 ")), "{body}");
     let open = json(&cluster, &["alarm", "list"]).await?;
     ensure!(open["items"].as_array().is_some_and(|all| all.len() == 1), "{open}");
@@ -141,7 +141,7 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     ends_with(&cluster, 0, &["alarm", "silence", "end", &silence]).await?;
 
     tokio::fs::rename(&away, &data).await?;
-    let body = told(&mut bodies, "resolved").await?;
+    let body = told(&mut bodies, "server_down", "resolved").await?;
     ensure!(body["alarm"]["owner"] == "li.wei", "{body}");
     wait::until("there is no alarm", SOON, || async {
         let open = json(&cluster, &["alarm", "list"]).await?;
@@ -154,5 +154,25 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     let over: Option<u64> = client.query_first(sql).await?;
     ensure!(over == Some(1), "{over:?}");
     ends_with(&cluster, 1, &["alarm", "ack", "99"]).await?;
+    answers_differ(&cluster, &mut bodies).await?;
     cluster.stop().await
+}
+
+/// One copy of a broadcast table is changed behind the cluster's back, and a read checks itself.
+async fn answers_differ(cluster: &UpCluster, bodies: &mut mpsc::Receiver<Value>) -> Result<()> {
+    let mut client = cluster.connect().await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "CREATE TABLE d.b (v VARCHAR(9) PRIMARY KEY) BROADCAST",
+        "INSERT INTO d.t VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9)",
+        "INSERT INTO d.b VALUES ('secret')",
+        "SET shardline_self_check_ratio = 1",
+    ];
+    sql::run(&mut client, &statements).await?;
+    cluster.connect_shard("s2").await?.query_drop("UPDATE d.b SET v = 'secret 2'").await?;
+    client.exec_drop("SELECT id, v FROM d.t, d.b WHERE id > ?", (0,)).await?;
+    let body = told(bodies, "answers_differ", "raised").await?.to_string();
+    ensure!(body.contains("merged = 9 rows") && !body.contains("secret"), "{body}");
+    Ok(())
 }

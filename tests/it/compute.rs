@@ -11,7 +11,7 @@ const ROWS: i64 = 300;
 /// A join that brings the whole table.
 const JOIN: &str = "SELECT COUNT(*), SUM(a.n) FROM t a JOIN t b ON b.id = a.n";
 
-async fn start(yaml: &str) -> Result<Cluster> {
+pub(crate) async fn start(yaml: &str) -> Result<Cluster> {
     let config = ClusterConfig { meta: 1, proxies: 1, yaml: yaml.into(), ..Default::default() };
     let cluster = Cluster::start(config).await?;
     let mut client = cluster.connect(0).await?;
@@ -31,7 +31,7 @@ async fn start(yaml: &str) -> Result<Cluster> {
     Ok(cluster)
 }
 
-async fn client(cluster: &Cluster) -> Result<Conn> {
+pub(crate) async fn client(cluster: &Cluster) -> Result<Conn> {
     let mut client = cluster.connect(0).await?;
     sql::run(&mut client, &["USE d"]).await?;
     Ok(client)
@@ -96,6 +96,10 @@ async fn a_statement_that_needs_too_much_is_told_which_limit() -> Result<()> {
     let error = client.query_drop(JOIN).await.err().context("it succeeded")?;
     ensure!(sql::error_number(&error) == Some(1038), "{error}");
     ensure!(error.to_string().contains("compute_rows_max"), "{error}");
+    let plan = sql::rows(&mut client, &format!("EXPLAIN SHARDING {JOIN}")).await?.concat();
+    let estimate = plan.iter().find_map(|line| line.strip_prefix("estimate for d.t: up to about "));
+    let rows: i64 = estimate.context("no estimate")?.trim_end_matches(" rows").parse()?;
+    ensure!((ROWS / 2..ROWS * 2).contains(&rows), "{plan:?}");
     // What is needed of it is less.
     let few = "SELECT a.n FROM t a JOIN t b ON b.id = a.id + 1 WHERE a.id = 7 AND b.id < 100";
     ensure!(sql::rows(&mut client, few).await? == [["-1"]], "its own change is not seen");
@@ -165,4 +169,48 @@ async fn joined_rows_are_locked_where_they_are() -> Result<()> {
     ensure!(sql::value(&mut one, "SELECT n FROM t WHERE id = 200").await? == "2");
     one.disconnect().await?;
     Ok(other.disconnect().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_is_larger_than_the_limits_does_not_fill_the_memory() -> Result<()> {
+    // What a merge may keep is as it is by default.
+    let cluster = start("limits: {compute_bytes_max: 50000000}\n").await?;
+    let mut client = client(&cluster).await?;
+    let statements = [
+        "CREATE TABLE times (k INT NOT NULL PRIMARY KEY) BROADCAST",
+        "INSERT INTO times SELECT id FROM t",
+        "CREATE TABLE wide (id INT NOT NULL PRIMARY KEY, v LONGBLOB) SHARD BY HASH (id) COLOCATE (t)",
+        "INSERT INTO wide SELECT id, REPEAT('x', 200000) FROM t",
+    ];
+    sql::run(&mut client, &statements).await?;
+    // Some 600 MB.
+    let sorted = "SELECT REPEAT('x', 2000000 + id) FROM t ORDER BY id DESC";
+    let lengths = client.query_map(sorted, |text: Vec<u8>| text.len() as i64 - 2_000_000).await?;
+    ensure!(lengths.into_iter().eq((0..ROWS).rev()), "a sort is a stream, and needs no limit");
+    let too_much = [
+        (
+            "SELECT (id * 300 + a.k) * 300 + b.k AS g, COUNT(*) FROM t, times a, times b WHERE b.k < 4 GROUP BY g",
+            None,
+        ),
+        (
+            "SELECT (id * 300 + a.k) * 300 + b.k AS g, COUNT(*) FROM t, times a, times b WHERE b.k < 12 GROUP BY g",
+            Some("merge_bytes_max"),
+        ),
+        ("SELECT RPAD(MAX(id), 7000, 'x') FROM t, times GROUP BY id * 1000 + k", None),
+        (
+            "SELECT id * 1000 + k AS g, REPEAT('x', 7000), COUNT(*) FROM t, times GROUP BY g",
+            Some("merge_bytes_max"),
+        ),
+        ("SELECT a.v, b.v FROM wide a JOIN wide b ON a.id < b.id", Some("compute_bytes_max")),
+    ];
+    for (statement, limit) in too_much {
+        let error = client.query_drop(statement).await.err().map(|error| error.to_string());
+        let is_named = |error: &String| limit.is_some_and(|limit| error.contains(limit));
+        ensure!(error.as_ref().map_or(limit.is_none(), is_named), "{statement}: {error:?}");
+        println!("{} KiB after {statement}", cluster.proxies[0].process.resident_max_kib()?);
+    }
+    let most_mib = cluster.proxies[0].process.resident_max_kib()? / 1_024;
+    ensure!(most_mib < 488, "the proxy has had {most_mib} MiB, more than 512 MB");
+    ensure!(sql::rows(&mut client, JOIN).await? == expected());
+    Ok(())
 }

@@ -26,6 +26,7 @@ mod procedures;
 mod rehearsed;
 mod replica_reads;
 mod rights;
+mod scatter;
 mod servers;
 mod session_state;
 mod sessions;

@@ -367,6 +367,25 @@ pub const RULES: &[Rule] = &[
         },
     },
     Rule {
+        id: "answers_differ",
+        level: High,
+        title: Words("Two ways to answer a read differ", "同一查询的两种执行方式结果不一致"),
+        advice: Words(
+            "A proxy's log has rows of both (TWO WAYS TO ANSWER A READ DIFFER): report it with that line",
+            "代理日志中有两份结果（TWO WAYS TO ANSWER A READ DIFFER），请附上该行报告问题",
+        ),
+        page: "sql",
+        limit: 24,
+        unit: "h",
+        for_s: 0,
+        look: |facts, limit| {
+            let last = facts.difference.iter();
+            let recent =
+                last.filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 3_600 < limit);
+            recent.map(|one| Signal::new("statements", &one.evidence)).collect()
+        },
+    },
+    Rule {
         id: "job_failed",
         level: High,
         title: Words("A job has failed", "任务失败"),

@@ -22,6 +22,8 @@ pub struct Facts {
     pub proxies: Vec<ProxyFacts>,
     /// Proxies that have ended and that shards may still take something from.
     pub unfenced: u64,
+    /// The last read that has checked itself and found other rows.
+    pub difference: Option<shardline_proxy::difference::Difference>,
     /// Transactions over several shards that are not done with.
     pub transactions: Vec<TransactionFacts>,
     /// What statements cost.

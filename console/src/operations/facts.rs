@@ -102,6 +102,7 @@ impl Operations {
         let schedules = self.schedules().await.into_iter();
         let overdue = schedules.filter_map(|one| Some((one.schedule.name, one.overdue_s?)));
         facts.overdue_backups = overdue.collect();
+        facts.difference = shardline_proxy::difference::Difference::last(&catalog);
         facts.found_anew = self.inspection_news();
         facts.archive_behind_s = self.archive_behind_s().await;
         if depth == Depth::Whole {

@@ -3,7 +3,7 @@
 
 pub(crate) mod checked;
 pub(crate) mod committed;
-mod compute;
+pub(crate) mod compute;
 pub(crate) mod load;
 pub(crate) mod outgoing;
 mod rehearse;

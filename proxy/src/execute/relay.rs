@@ -305,6 +305,8 @@ impl Relay {
     }
 }
 
+/// NOT_NULL_FLAG.
+const NOT_NULL: u16 = 1;
 /// NO_DEFAULT_VALUE_FLAG.
 const NO_DEFAULT: u16 = 4_096;
 
@@ -327,10 +329,13 @@ impl ShownAs {
             Self::Own => None,
             Self::Columns(columns) => {
                 let known = columns.get(place)?.as_ref()?;
-                let ColumnDefinition { name, kind, .. } = ColumnDefinition::decode(payload).ok()?;
+                let ColumnDefinition { name, kind, flags, .. } =
+                    ColumnDefinition::decode(payload).ok()?;
                 // Its values come as what they are there.
                 let kind = if known.kind.layout() == kind.layout() { known.kind } else { kind };
-                Some(ColumnDefinition { name, kind, ..known.clone() })
+                // Totals have no key.
+                let flags = known.flags & (flags | !NOT_NULL);
+                Some(ColumnDefinition { name, kind, flags, ..known.clone() })
             }
             Self::Derived { columns, reads_through } => {
                 let own = ColumnDefinition::decode(payload).ok();

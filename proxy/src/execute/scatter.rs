@@ -2,7 +2,7 @@
 //! as a stream. Nothing is read from a shard before the merge needs it.
 
 use super::{
-    outgoing::Outgoing,
+    outgoing::{Outgoing, Parameters},
     relay::{FLUSH_BYTES, Interruption, interruption},
     single::spawn_kill,
 };
@@ -14,6 +14,7 @@ use crate::{
         Position, Session,
         answer::{Protocol, header_packets},
         failure::{BackendFailure, Failure, server_error},
+        statement::Statement,
         transaction::Access,
     },
 };
@@ -76,24 +77,26 @@ impl Session {
     pub(crate) async fn run_scatter(
         &mut self,
         plan: &Scatter,
-        protocol: Protocol,
-        position: Position,
+        statement: &Statement<'_>,
     ) -> Result<(), Failure> {
-        let access = if plan.traits.writes { Access::WRITE } else { Access::READ };
-        if access.writes {
+        let Statement { protocol, position, .. } = *statement;
+        if plan.traits.writes {
             return Err(SqlError::internal("a scatter that writes was planned").into());
         }
-        let mut sources = self.send_parts(&plan.parts, protocol).await?;
+        let prepared = with_parameters(plan, statement);
+        let outgoing = |sql| prepared.unwrap_or_else(|| Outgoing::literal(sql, protocol, true));
+        let mut sources = self.send_parts(&plan.parts, outgoing).await?;
         let merged = self.merge(plan, protocol, position, &mut sources).await;
         let closed = self.close_sources(sources, merged.is_ok()).await;
         merged?;
         closed
     }
 
-    pub(super) async fn send_parts(
+    /// Sends all parts before any answer is waited for; `outgoing` says what goes for a part's text.
+    pub(super) async fn send_parts<'a>(
         &mut self,
-        parts: &[ShardStatement],
-        protocol: Protocol,
+        parts: &'a [ShardStatement],
+        outgoing: impl Fn(&'a [u8]) -> Outgoing<'a>,
     ) -> Result<Sources, Failure> {
         let mut order: Vec<usize> = (0..parts.len()).collect();
         order.sort_by_key(|part| parts[*part].shard);
@@ -109,20 +112,25 @@ impl Session {
                 }
             }
         }
-        let mut sources = Sources::default();
+        let (mut sources, mut entries) = (Sources::default(), Vec::with_capacity(parts.len()));
         for (part, connection) in parts.iter().zip(connections) {
             let Some(mut connection) = connection else { continue };
             let shard = connection.shard();
-            let outgoing = Outgoing::literal(&part.sql, protocol, true);
             if taken.is_ok() {
-                let sent = self.send_part(&mut connection, outgoing).await;
-                if let Err(failure) = sent {
-                    taken = Err(self.lost_part(&mut connection, failure).await);
+                match self.send_entered(&mut connection, Access::READ, outgoing(&part.sql)).await {
+                    Ok(entry) => entries.push(entry),
+                    Err(failure) => taken = Err(self.lost_part(&mut connection, failure).await),
                 }
             }
             let (ended, failed) = (taken.is_err(), taken.is_err());
             let head_read = false;
             sources.all.push(Source { shard, connection, warnings: 0, head_read, ended, failed });
+        }
+        for (source, entry) in sources.all.iter_mut().zip(entries) {
+            if let Err(failure) = self.read_entry(&mut source.connection, entry).await {
+                (source.ended, source.failed) = (true, true);
+                taken = taken.and(Err(self.lost_part(&mut source.connection, failure).await));
+            }
         }
         match taken {
             Ok(()) => Ok(sources),
@@ -131,14 +139,6 @@ impl Session {
                 Err(failure)
             }
         }
-    }
-
-    async fn send_part(
-        &mut self,
-        connection: &mut PooledConnection,
-        outgoing: Outgoing<'_>,
-    ) -> Result<(), BackendFailure> {
-        self.send_statement(connection, Access::READ, outgoing).await
     }
 
     /// A part failed before or in its answer: what the client is told.
@@ -150,7 +150,7 @@ impl Session {
         if let BackendFailure::Lost(_) = &failure {
             connection.poison();
         }
-        self.lost(connection.shard(), Access::READ, failure).await
+        Box::pin(self.lost(connection.shard(), Access::READ, failure)).await
     }
 
     async fn merge(
@@ -177,7 +177,10 @@ impl Session {
                 self.client.queue_all(&header);
             }
             if let Some(summed) = &mut self.summed {
-                summed.add(&row);
+                match protocol {
+                    Protocol::Text => summed.add(&row),
+                    Protocol::Binary => summed.add_binary(&row),
+                }
             }
             self.client.connection.queue_packet(&row);
             rows_sent += 1;
@@ -479,6 +482,16 @@ impl Session {
         }
         outcome
     }
+}
+
+/// The execution of the one text that servers prepare for all values, where there is one.
+fn with_parameters<'a>(plan: &'a Scatter, statement: &Statement<'a>) -> Option<Outgoing<'a>> {
+    let (prepared, Parameters { types, values, long }) =
+        (plan.prepared.as_ref()?, statement.parameters);
+    let (types, values) = (types.get(..prepared.parameters)?, values.get(..prepared.parameters)?);
+    let parameters = Parameters { types, values, long };
+    let fits = statement.protocol == Protocol::Binary && long.is_none();
+    fits.then_some(Outgoing::Execute { sql: &prepared.sql, parameters })
 }
 
 /// Reads an answer to its end; whether it was an error.

@@ -9,6 +9,7 @@ use crate::{
     error::{SqlError, number},
     session::{
         Position, Session,
+        branches::Entry,
         client::ClientLost,
         diagnostics::WARNINGS_SQL,
         failure::{BackendFailure, Failure, server_error},
@@ -238,11 +239,22 @@ impl Session {
         access: Access,
         outgoing: Outgoing<'_>,
     ) -> Result<(), BackendFailure> {
+        let entry = self.send_entered(connection, access, outgoing).await?;
+        self.read_entry(connection, entry).await
+    }
+
+    /// The same, but that the answers are left to [`Session::read_entry`].
+    pub(super) async fn send_entered(
+        &mut self,
+        connection: &mut BackendConnection,
+        access: Access,
+        outgoing: Outgoing<'_>,
+    ) -> Result<Entry, BackendFailure> {
         let number = self.number_on(connection, outgoing).await?;
         let entry = self.queue_entry(connection, access, outgoing.text()).await?;
         outgoing.queue(connection, number)?;
         connection.flush().await?;
-        self.read_entry(connection, entry).await
+        Ok(entry)
     }
 
     async fn forward(

@@ -111,27 +111,38 @@ async fn serve(
     seat: Seat,
     shutdown: Shutdown,
 ) {
+    // Apart, so that the session does not keep the room that its login took.
+    let login = Box::pin(log_in(&shared, socket, registration, seat, shutdown));
+    let Some(mut session) = login.await else { return };
+    shared.metrics.sessions.increment(1.0);
+    if session.welcome().await.is_ok() {
+        session.run().await;
+    }
+    drop(session);
+    shared.metrics.sessions.decrement(1.0);
+}
+
+/// The session of a client that is let in; any other one was told why not.
+async fn log_in(
+    shared: &Arc<Shared>,
+    socket: Detached,
+    registration: Registration,
+    seat: Seat,
+    shutdown: Shutdown,
+) -> Option<Box<Session>> {
     let id = registration.id;
     let stream = match socket.attach() {
         Ok(stream) => stream,
         Err(error) => {
             tracing::warn!(session = id, %error, "cannot watch a client's socket");
-            return;
+            return None;
         }
     };
     let users = shared.users();
     let login = server::accept(stream, id, &shared.wire, &users);
-    // Apart, so that the session does not keep the room that its login took.
-    let Some(accepted) = Box::pin(shutdown.or(login)).await else { return };
-    // It would keep its catalog in use as long as the session lasts.
+    let accepted = shutdown.or(login).await?.inspect_err(|error| log_refused(id, error)).ok()?;
+    // It keeps its catalog in use.
     drop(users);
-    let accepted = match accepted {
-        Ok(accepted) => accepted,
-        Err(error) => {
-            log_refused(id, &error);
-            return;
-        }
-    };
     if let Some(client) = accepted.forwarded {
         registration.set_host(client.to_string());
     }
@@ -146,13 +157,8 @@ async fn serve(
         scramble: accepted.scramble,
     };
     shared.metrics.connections.increment(1);
-    shared.metrics.sessions.increment(1.0);
     match Session::new(shared.clone(), admitted) {
-        Ok(mut session) => {
-            if session.welcome().await.is_ok() {
-                Box::pin(session.run()).await;
-            }
-        }
+        Ok(session) => Some(Box::new(session)),
         Err(refused) => {
             let (mut client, error) = *refused;
             shared.metrics.error(&error);
@@ -160,9 +166,9 @@ async fn serve(
             let told = tokio::time::timeout(Duration::from_secs(1), client.connection.shutdown());
             // The client may be gone already.
             let _ = told.await;
+            None
         }
     }
-    shared.metrics.sessions.decrement(1.0);
 }
 
 fn log_refused(id: u32, error: &AcceptError) {

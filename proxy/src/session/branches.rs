@@ -36,6 +36,10 @@ impl Branches {
         Some(self.held.swap_remove(at))
     }
 
+    pub(super) fn get_mut(&mut self, shard: ShardId) -> Option<&mut PooledConnection> {
+        self.held.iter_mut().find(|connection| connection.shard() == shard)
+    }
+
     pub(super) fn put(&mut self, connection: PooledConnection) {
         debug_assert!(self.held.iter().all(|held| held.shard() != connection.shard()));
         self.held.push(connection);
@@ -350,10 +354,7 @@ impl Session {
         shard: ShardId,
         error: BackendError,
     ) -> Result<(), Failure> {
-        let reason = match BackendFailure::from(error) {
-            BackendFailure::Told(error) => error.message_text(),
-            BackendFailure::Lost(reason) => reason,
-        };
+        let reason = BackendFailure::from(error).into_reason();
         match finish.verb {
             Verb::Commit if finish.writers.contains(&shard) => {
                 Err(SqlError::commit_unknown(&self.shard_name(shard), &reason).into())

@@ -17,9 +17,9 @@ use crate::{
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
-    plan::{Compute, First, Rehearsal},
+    plan::{Apart, Compute, First, Rehearsal, ShardSql, Single},
 };
-use std::{sync::Arc, time::Instant};
+use std::{borrow::Cow, sync::Arc, time::Instant};
 
 /// Values behind IN that are written out at most.
 const LISTED_MAX: usize = 10_000;
@@ -187,9 +187,17 @@ impl Session {
             true => Box::pin(self.as_one_server(&plan.statement, statement.sql)).await?,
             false => None,
         };
+        let mut plan = Cow::Borrowed(plan);
+        if let (Some(_), Some(apart)) = (&edited, &plan.apart) {
+            let plain = Single { sql: ShardSql::Unchanged, ..plan.statement.clone() };
+            let edited = Box::pin(self.as_one_server(&plain, &apart.sql)).await?;
+            if let Some(Single { sql: ShardSql::Edited { sql, .. }, .. }) = edited {
+                plan.to_mut().apart = Some(Apart { sql, copies: apart.copies.clone() });
+            }
+        }
         let single = edited.as_ref().unwrap_or(&plan.statement);
         let run = single_run(single, plan.home.unwrap_or(anywhere), statement);
-        self.run_compute(plan, run, shards).await
+        self.run_compute(&plan, run, shards).await
     }
 
     /// Runs a write that is done there first.
@@ -203,6 +211,10 @@ impl Session {
         let shards: Vec<ShardId> =
             catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect();
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
+        if plan.compute.apart.is_some() && !self.shared.wire.server_version.contains("MariaDB") {
+            // MySQL refuses most changes that read their own table (1093), which it would not see in the copies.
+            self.prepare_on_shard(statement.sql, &catalog).await?;
+        }
         // New rows are inserted in the end, and pass by triggers then; other changes may come as something else.
         if !is_plain_insert(statement.sql, self.mode) {
             let changed = plan.outcomes.iter().map(|outcome| &outcome.table);

@@ -68,3 +68,13 @@ impl From<BackendError> for BackendFailure {
 pub(crate) fn server_error(error: &ErrPacket) -> SqlError {
     SqlError::from_server(error.code, error.sql_state, error.message.to_vec())
 }
+
+impl BackendFailure {
+    /// What has happened, for people.
+    pub(crate) fn into_reason(self) -> String {
+        match self {
+            Self::Told(error) => error.message_text(),
+            Self::Lost(reason) => reason,
+        }
+    }
+}

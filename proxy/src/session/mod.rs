@@ -16,6 +16,7 @@ mod computed;
 mod cursor;
 pub(crate) mod ddl;
 pub(crate) mod diagnostics;
+mod explain;
 pub(crate) mod failure;
 mod held;
 mod idle;
@@ -24,8 +25,10 @@ mod load;
 mod locked;
 mod login;
 mod maintain;
+mod moment;
 mod named;
 mod named_lock;
+mod noting;
 mod operations;
 mod parameters;
 mod planned;
@@ -51,7 +54,7 @@ mod short;
 pub(crate) mod show;
 mod shown;
 mod spread;
-mod statement;
+pub(crate) mod statement;
 mod system_tables;
 mod table_status;
 mod temporary;
@@ -133,6 +136,8 @@ pub(crate) struct Session {
     answers_whole: bool,
     /// The running text has views written out: rights on these were looked at.
     views_written: bool,
+    /// `timestamp` is set for the running statement, and not by the client.
+    has_moment: bool,
     /// The challenge of the greeting, for COM_CHANGE_USER.
     scramble: Scramble,
     /// What the session has set on the servers.
@@ -215,6 +220,7 @@ impl Session {
             known_rights: None,
             answers_whole: false,
             views_written: false,
+            has_moment: false,
             scramble,
             mode: SqlMode::of_server(&shared.wire.server_version),
             state: SessionState::new(Names::utf8mb4(), None),
@@ -274,7 +280,7 @@ impl Session {
     }
 
     /// Serves commands until the client leaves, is killed, or the proxy is drained.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(&mut self) {
         let reason = loop {
             let mut command = match self.next_command().await {
                 Ok(command) => command,

@@ -36,6 +36,8 @@ pub(super) struct Noted {
     pub(super) lookup: Option<Box<Lookup>>,
     /// Another way to answer it, when it is checked.
     pub(super) check: Option<Box<Check>>,
+    /// Several servers would each look at their clock.
+    pub(super) timed: bool,
 }
 
 impl Unplanned {

@@ -2,7 +2,6 @@
 
 use super::{
     Position, Session,
-    commit::is_guarded,
     failure::Failure,
     planned::{Noted, Planned, Unplanned},
     prepared::Known,
@@ -10,7 +9,7 @@ use super::{
     settings::ReadFrom,
     statement::{Statement, single_run},
     system_tables,
-    written::{Note, Written},
+    written::Note,
 };
 use crate::{
     error::{SqlError, number},
@@ -123,7 +122,7 @@ impl Session {
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
         let Planned { catalog, plan } = self.planned_anew(planned, &statement).await?;
-        let Noted { plan, note, reading, lookup, check } = match plan {
+        let noted = match plan {
             Ok(noted) => noted,
             Err(Unplanned::Refused(error)) if error.number == OF_VIEW => {
                 return Box::pin(self.through_views(statement, catalog)).await;
@@ -137,6 +136,21 @@ impl Session {
                 return Err(SqlError::internal(text).into());
             }
         };
+        let stopped = noted.timed && self.stop_clock()?;
+        let done = self.run_plan(noted, statement, catalog).await;
+        if stopped {
+            self.release_clock();
+        }
+        done
+    }
+
+    async fn run_plan(
+        &mut self,
+        noted: Noted,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let Noted { plan, note, reading, lookup, check, .. } = noted;
         if let Some(reading) = reading
             && let Some(done) =
                 Box::pin(self.read_at_level(&reading, &plan, &statement, &catalog)).await
@@ -150,7 +164,9 @@ impl Session {
             }
             Plan::Single(single) => self.single(&single, statement, note, catalog).await,
             Plan::Scatter(mut scatter) => {
-                Box::pin(self.narrow(&mut scatter, lookup)).await?;
+                if lookup.is_some() {
+                    Box::pin(self.narrow(&mut scatter, lookup)).await?;
+                }
                 if let Some(note) = note.filter(|_| self.transaction.is_transactional()) {
                     for part in &scatter.parts {
                         self.written.note(part.shard, &note)?;
@@ -161,18 +177,21 @@ impl Session {
                     return Box::pin(twice).await;
                 }
                 self.in_use = Some(catalog);
-                let (protocol, position) = (statement.protocol, statement.position);
-                let run = self.run_scatter(&scatter, protocol, position).await;
+                let run = self.run_scatter(&scatter, &statement).await;
                 self.in_use = None;
                 run
             }
-            Plan::Compute(compute) => self.computed(&compute, &statement, note, catalog).await,
+            Plan::Compute(compute) => {
+                Box::pin(self.computed(&compute, &statement, note, catalog)).await
+            }
             Plan::Write(write) => self.write(&write, statement, note, catalog).await,
-            Plan::Rehearse(plan) => self.rehearsed(&plan, &statement, note, catalog).await,
+            Plan::Rehearse(plan) => {
+                Box::pin(self.rehearsed(&plan, &statement, note, catalog)).await
+            }
             Plan::Ddl(ddl) => {
                 // What it commits must not wait for this statement's own catalog.
                 drop(catalog);
-                self.ddl(&ddl, statement.sql, statement.position).await
+                Box::pin(self.ddl(&ddl, statement.sql, statement.position)).await
             }
             Plan::Session(SessionStatement::Call { .. } | SessionStatement::Program) => {
                 drop(catalog);
@@ -517,69 +536,6 @@ impl Session {
             shown: &ShownAs::Own,
         };
         self.run_noted(run, note.as_ref()).await
-    }
-
-    fn noted(&self, template: &Template, input: &BindInput<'_>, plan: Plan) -> Noted {
-        let reading = self.reads_hold_catalog();
-        let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
-        let note = self.note(template, input, &plan);
-        let scattered = matches!(&plan, Plan::Scatter(_));
-        let lookup = scattered.then(|| template.lookup(input)).flatten();
-        let plain = reading.is_none() && lookup.is_none();
-        let check = if plain { self.check(template, input, &plan) } else { None };
-        Noted { plan, note, reading, lookup, check }
-    }
-
-    /// What is to be noted of a statement that writes or locks rows, or checked before it
-    /// commits by itself. Most have nothing: no transaction is open and no guard is up.
-    fn note(&self, template: &Template, input: &BindInput<'_>, plan: &Plan) -> Option<Note> {
-        let traits = template.traits();
-        if !traits.writes && !traits.locks {
-            return self.note_of_locking_read(input.catalog);
-        }
-        let databases = template.touched_databases();
-        let (one, several) = match plan {
-            Plan::Single(Single { target: Target::Shard(shard), .. }) => (Some(*shard), false),
-            Plan::Write(write) => match write.alone() {
-                Some(part) => (Some(part.shard), false),
-                None => (None, true),
-            },
-            Plan::Rehearse(_) => (None, true),
-            Plan::Single(Single { target: Target::Any, .. })
-            | Plan::Scatter(_)
-            | Plan::Compute(_)
-            | Plan::Ddl(_)
-            | Plan::Session(_)
-            | Plan::Refuse(_) => (None, false),
-        };
-        let spreads = self.transaction.is_spread()
-            || one.is_some_and(|shard| self.transaction.spreads_to(shard));
-        let wanted = several || spreads || is_guarded(input.catalog, databases);
-        if !wanted && !self.transaction.is_transactional() {
-            return None;
-        }
-        let touches = wanted.then(|| match plan {
-            Plan::Rehearse(plan) if plan.wide => template.touches(input).unpinned(),
-            _ => template.touches(input),
-        });
-        let note = Note { databases: databases.into(), touches, reads: false };
-        Some(if input.catalog.under.is_some() { self.temporary.strip(note) } else { note })
-    }
-
-    /// Runs a statement on one shard. What is noted of it is kept for COMMIT, or checked now.
-    async fn run_noted(&mut self, run: SingleRun<'_>, note: Option<&Note>) -> Result<(), Failure> {
-        let Some(note) = note else { return self.run_single(run).await };
-        if self.transaction.is_transactional() {
-            self.written.note(run.shard, note)?;
-            return self.run_single(run).await;
-        }
-        if !run.traits.writes {
-            return self.run_single(run).await;
-        }
-        let mut alone = Written::default();
-        alone.note(run.shard, note)?;
-        let check = alone.on(run.shard).check;
-        Box::pin(self.run_checked(SingleRun { held: true, ..run }, &check)).await
     }
 }
 

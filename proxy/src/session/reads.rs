@@ -244,9 +244,7 @@ impl Session {
             }
         };
         let done = match (entered, plan) {
-            (Ok(()), Plan::Scatter(scatter)) => {
-                self.run_scatter(scatter, statement.protocol, statement.position).await
-            }
+            (Ok(()), Plan::Scatter(scatter)) => self.run_scatter(scatter, statement).await,
             (Ok(()), Plan::Compute(compute)) => {
                 let shards = catalog.shards.keys().copied().collect();
                 Box::pin(self.compute(compute, statement, shards)).await

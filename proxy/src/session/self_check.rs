@@ -8,7 +8,7 @@ use super::{
     statement::{Statement, single_run},
     transaction::{Chain, Verb},
 };
-use crate::{error::SqlError, summed::Summed};
+use crate::{difference::Difference, error::SqlError, summed::Summed};
 use metrics::{Counter, counter};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
@@ -132,7 +132,7 @@ impl Session {
         self.in_use = Some(catalog);
         self.transaction.begin_read();
         self.summed = Some(Box::new(Summed::new(&scatter.merge)));
-        let run = self.run_scatter(scatter, statement.protocol, statement.position).await;
+        let run = self.run_scatter(scatter, statement).await;
         let summed = self.summed.take();
         let mut lost: Option<ClientLost> = None;
         if let (Ok(()), Some(summed), true) = (&run, summed, self.transaction.is_transactional()) {
@@ -141,7 +141,7 @@ impl Session {
             let first = shards.first().copied().ok_or_else(SqlError::no_shards)?;
             let run = single_run(&check.compute.statement, first, statement);
             match self.sum_again(&check.compute, run, shards, &summed).await {
-                Ok(again) => self.judge(&summed, &again, &check.text),
+                Ok(again) => self.judge(&summed, &again, &check.text).await,
                 Err(Failure::Client(client)) => lost = Some(client),
                 Err(failure) => {
                     self.shared.self_checks.counted[2].increment(1);
@@ -162,7 +162,7 @@ impl Session {
         }
     }
 
-    fn judge(&self, one: &Summed, other: &Summed, statement: &str) {
+    async fn judge(&self, one: &Summed, other: &Summed, statement: &str) {
         let same = one.agrees(other);
         self.shared.self_checks.found(same);
         if !same {
@@ -173,6 +173,9 @@ impl Session {
                 computed,
                 "TWO WAYS TO ANSWER A READ DIFFER; please report it with this line"
             );
+            let (merged, computed) = (one.digest(), other.digest());
+            let evidence = format!("merged = {merged}, computed = {computed}: {statement}");
+            Difference::report(&self.shared.meta, evidence).await;
         }
     }
 }

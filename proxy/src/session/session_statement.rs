@@ -26,7 +26,7 @@ impl Session {
     ) -> Result<(), Failure> {
         match statement {
             SessionStatement::Use { database } => self.use_database(&database)?,
-            SessionStatement::Set { assignments } => self.set(&assignments).await?,
+            SessionStatement::Set { assignments } => Box::pin(self.set(&assignments)).await?,
             SessionStatement::Begin { read_only, consistent_snapshot } => {
                 self.unlock_for_transaction().await?;
                 self.check_isolation()?;
@@ -37,7 +37,7 @@ impl Session {
                 }
                 self.keep_snapshots();
                 if consistent_snapshot {
-                    self.begin_snapshots().await?;
+                    Box::pin(self.begin_snapshots()).await?;
                 }
             }
             SessionStatement::Commit { chain, release } => {
@@ -98,7 +98,7 @@ impl Session {
                 return self.answer_table(&table, protocol, position);
             }
             SessionStatement::ShowCreateTable { table } => {
-                return self.show_create_table(&table, protocol, position).await;
+                return Box::pin(self.show_create_table(&table, protocol, position)).await;
             }
             SessionStatement::ShowWarnings { errors_only, count_only, offset, limit } => {
                 let table = if count_only {
@@ -112,7 +112,7 @@ impl Session {
                 return Box::pin(self.show_sessions(list, protocol, position)).await;
             }
             SessionStatement::ShowStatus { like } => {
-                return self.show_status(like.as_deref(), sql, protocol, position).await;
+                return Box::pin(self.show_status(like.as_deref(), sql, protocol, position)).await;
             }
             SessionStatement::ShowVariables { global, like } => {
                 let table = self.variables_table(global, &like);
@@ -185,7 +185,7 @@ impl Session {
             }
             SessionStatement::ExplainSharding { statement } => {
                 let inner = sql.get(statement).unwrap_or_default();
-                let table = self.explain(inner)?;
+                let table = Box::pin(self.explain(inner)).await?;
                 return self.answer_table(&table, protocol, position);
             }
         }

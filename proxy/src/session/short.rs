@@ -59,7 +59,7 @@ impl Session {
             && statement.parameters.long.is_none()
             && !traits.assigns_variables
             && !traits.locks_names
-            && matches!(single.insert_id, InsertId::None | InsertId::FromServer);
+            && self.is_told_by_server(single);
         let access = Access::of(traits);
         if !plain || !self.transaction.is_entered(shard) {
             return None;
@@ -93,6 +93,17 @@ impl Session {
         Some(Running { connection, relaying, access, insert_id, sent: false })
     }
 
+    /// Whether the server's answer has the insert id that the client is to see, and no sequence has to be waited for.
+    fn is_told_by_server(&self, single: &Single) -> bool {
+        match single.insert_id {
+            InsertId::None | InsertId::FromServer => true,
+            InsertId::Generated(_) => single.traits.inserts_one_row,
+            InsertId::Explicit { high, table, .. } => {
+                single.traits.inserts_one_row && self.shared.sequences.advance_now(table, high)
+            }
+        }
+    }
+
     fn queue_short(
         &self,
         connection: &mut PooledConnection,
@@ -119,10 +130,7 @@ impl Session {
         let connection = &mut running.connection;
         if !running.sent {
             if let Err(error) = ready!(connection.wire().poll_flush(cx)) {
-                let reason = match BackendFailure::from(connection.broke(error)) {
-                    BackendFailure::Lost(reason) => reason,
-                    BackendFailure::Told(error) => error.message_text(),
-                };
+                let reason = BackendFailure::from(connection.broke(error)).into_reason();
                 let failure = RelayFailure::Backend { reason, sent: Sent::Nothing };
                 return Poll::Ready(Quick::Failed(failure));
             }

@@ -20,7 +20,7 @@ use shardline_model::{catalog::Catalog, rights::Privileges};
 use shardline_router::{
     clause,
     expand::{self, Reading},
-    plan::{Compute, Plan, SessionList, ShardSql, ShardStatement, TableName, Target},
+    plan::{Compute, Fetch, Plan, SessionList, ShardSql, ShardStatement, TableName, Target},
     refusal::OF_VIEW,
     router::{Router, Scratch},
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
@@ -287,16 +287,6 @@ impl Session {
             allow_explicit_ids: self.settings.allow_explicit_ids,
         }
     }
-
-    /// EXPLAIN SHARDING: the plan's text form. It takes no numbers from a sequence: those
-    /// it shows are made up.
-    pub(super) fn explain(&self, sql: &[u8]) -> Result<Table, SqlError> {
-        let view = self.view();
-        let plan = explained(&self.shared.router, sql, &view, &self.catalog_of(sql), &self.values)?;
-        let mut table = Table::of_text(&["Plan"]);
-        plan.lines.into_iter().for_each(|line| table.push([Some(line)]));
-        Ok(table)
-    }
 }
 
 /// A statement's plan without running it: numbers of a sequence are made up.
@@ -331,12 +321,15 @@ pub(crate) struct Explained {
     pub(crate) lines: Vec<String>,
     /// What shards would be sent first.
     pub(crate) parts: Vec<ShardStatement>,
+    /// The tables whose rows would be brought to one server.
+    pub(super) fetches: Vec<Fetch>,
 }
 
 impl Explained {
     fn add(&mut self, inner: Explained) {
         self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
         self.parts.extend(inner.parts);
+        self.fetches.extend(inner.fetches);
     }
 }
 
@@ -376,7 +369,9 @@ pub(crate) fn explained(
             let asked = asked.map(|part| (part.shard, String::from_utf8_lossy(&part.sql)));
             lines.extend(asked.map(|(shard, sql)| format!("    {shard}: {sql}")));
         }
-        return Ok(Explained { lines, parts: parts(&plan, sql, catalog) });
+        let parts = parts(&plan, sql, catalog);
+        let fetches = if let Plan::Compute(compute) = plan { compute.fetches } else { Vec::new() };
+        return Ok(Explained { lines, parts, fetches });
     }
     // As a number each is planned as its value will be.
     let (mut all, mut text, mut copied) = (Explained::default(), Vec::new(), 0);

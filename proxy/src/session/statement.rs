@@ -11,14 +11,14 @@ use shardline_router::plan::{ShardSql, Single};
 
 /// A statement with its values.
 #[derive(Clone, Copy)]
-pub(super) struct Statement<'a> {
-    pub(super) sql: &'a [u8],
-    pub(super) protocol: Protocol,
+pub(crate) struct Statement<'a> {
+    pub(crate) sql: &'a [u8],
+    pub(crate) protocol: Protocol,
     /// The parameters of an execution.
-    pub(super) parameters: Parameters<'a>,
+    pub(crate) parameters: Parameters<'a>,
     /// The same as literals.
-    pub(super) literals: Option<&'a [Literal<'a>]>,
-    pub(super) position: Position,
+    pub(crate) literals: Option<&'a [Literal<'a>]>,
+    pub(crate) position: Position,
 }
 
 impl<'a> Statement<'a> {

@@ -49,7 +49,7 @@ pub(super) fn recognise(
     let start = at.tokens.get(at.index).map_or(0, |token| token.span.start);
     let pieces = Pieces::from_tokens(at.tokens);
     let first = pieces.iter().position(|piece| piece.span.start == start).unwrap_or_default();
-    let splicer = Splicer { pieces: &pieces, edits: Vec::new(), params: None };
+    let splicer = Splicer { pieces: &pieces, edits: Default::default(), params: None };
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
         Refusal::not_supported("the view's SELECT is not in UTF-8", "SET NAMES utf8mb4 first")
     })?;

@@ -145,7 +145,7 @@ pub(super) fn written(
             None => edits.push(insert(place.end, [b"WHERE ", condition.as_slice()].concat())),
         }
     }
-    Some(Ok(Splicer { pieces, edits, params: None }.text(0..pieces.len())))
+    Some(Ok(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len())))
 }
 
 /// Whether new rows must meet the condition of the view, or of one that it reads.

@@ -144,7 +144,7 @@ impl Written {
             let text = format!("{}.{}", alias(bound.instance), quote_identifier(column));
             edits.push(Edit { pieces: name.place, text: text.into_bytes() });
         }
-        let splicer = Splicer { pieces: &pieces, edits, params: None };
+        let splicer = Splicer { pieces: &pieces, edits: edits.into(), params: None };
         let columns = plain.items.iter().map(|item| match item.kind {
             ItemKind::Star(_) => None,
             ItemKind::Column(bound) => Some(Column {
@@ -228,7 +228,7 @@ pub(super) fn merged(
     edits.extend(items(&outer, &views, &renamed)?);
     edits.extend(renamed);
     edits.extend(conditions(&outer, &views));
-    Some(Splicer { pieces, edits, params: None }.text(0..pieces.len()))
+    Some(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
 /// What stands in the place of each column's name.

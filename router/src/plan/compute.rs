@@ -1,6 +1,6 @@
 //! Reads that one server answers from what the shards have sent it.
 
-use super::{Scatter, ShardStatement, Single, TableName};
+use super::{InsertId, Scatter, ShardSql, ShardStatement, Single, TableName, Target, Traits};
 use shardline_model::{catalog::UniqueKey, id::ShardId};
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ pub struct Compute {
     /// The shard whose server already has a table of it that no other has.
     pub home: Option<ShardId>,
     /// It reads groups, which are merged on their way there, instead of tables.
-    pub groups: Option<Box<Groups>>,
+    pub groups: Vec<Groups>,
     /// For servers that read a temporary table once in a statement, where it names one again.
     pub apart: Option<Apart>,
     /// Subqueries that can be answered first; the rest is then planned anew.
@@ -41,6 +41,12 @@ pub struct Apart {
 }
 
 impl Compute {
+    /// A statement that reads these and no table.
+    pub(crate) fn of_groups(sql: ShardSql, traits: Traits, groups: Vec<Groups>) -> Self {
+        let statement = Single { target: Target::Any, sql, traits, insert_id: InsertId::None };
+        Self { statement, fetches: Vec::new(), home: None, groups, apart: None, first: Vec::new() }
+    }
+
     /// The shards that are read, without repetition.
     pub fn shards(&self) -> Vec<ShardId> {
         let of_groups = self.groups.iter().flat_map(|groups| &groups.scatter.parts);
@@ -66,6 +72,8 @@ pub struct Groups {
     pub scatter: Scatter,
     /// Columns are said to be in the database that they come from: a server would read the derived table's own tables.
     pub reads_through: bool,
+    /// The answer has rows of totals.
+    pub totals: bool,
     /// For each column of the statement's answer which of them it is, if it is one. Those of a derived table are told by
     /// its name.
     pub shown: Vec<Option<usize>>,

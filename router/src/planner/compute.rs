@@ -7,6 +7,7 @@
 //! shard key reaches, and of them those that meet the top conditions of WHERE that speak of that
 //! reference alone. A table gets the rows that matter to any of its references.
 
+mod apart;
 pub(crate) mod columns;
 mod fetch;
 mod filter;
@@ -19,13 +20,11 @@ use crate::{
     bind::{BoundColumn, Facts, Instance},
     lexer::TokenKind,
     parse::{self, Pieces, into_variables, locking_clause},
-    plan::{
-        self, Apart, Compute, FetchColumn, InsertId, Plan, Refusal, ShardSql, Single, TableName,
-        Target, Traits,
-    },
+    plan::{self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, Target, Traits},
     planner::{
         Context,
         compute::{
+            apart::Names,
             columns::{Needed, is_integer},
             fetch::Fetching,
             filter::Filter,
@@ -44,7 +43,6 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table, TableKind, UniqueKey},
     id::ShardId,
-    predicate::quote_identifier,
 };
 use sqlparser::ast::Statement;
 use std::{
@@ -64,21 +62,11 @@ pub(crate) struct ComputeForm {
     tables: Vec<Brought>,
     /// Where the subqueries stand that conditions of the tables name.
     subqueries: Vec<Range<usize>>,
-    /// Where tables are named that were named before.
-    again: Vec<Again>,
+    /// Where tables and queries of WITH are named.
+    names: Names,
     traits: Traits,
     /// Subqueries that are answered first.
     first: Vec<first::First>,
-}
-
-/// A further reference to a table.
-#[derive(Debug)]
-struct Again {
-    /// By its place in the form.
-    table: usize,
-    pieces: Range<usize>,
-    /// The name that its columns are qualified with, where that is the table's own.
-    name: Option<String>,
 }
 
 /// A table of the statement.
@@ -198,7 +186,7 @@ impl ComputeForm {
         let (tables, found) = references(pieces, statement, facts, traits, None)?;
         let mut form = Self::of_tables(pieces, catalog, tables, traits)?;
         form.subqueries = found.subqueries;
-        form.again = again(facts, &form.tables);
+        form.names = Names::of(pieces, statement, facts, &form.tables);
         if !traits.assigns_variables && !traits.locks {
             form.first = first::queries(pieces, facts, catalog);
         }
@@ -242,7 +230,7 @@ impl ComputeForm {
         let mut form = Self::of_tables(pieces, context.catalog, tables, traits)?;
         // The one that it changes is named first, unless it names several.
         if facts.scopes.first().is_some_and(|scope| scope.instances.len() == 1) {
-            form.again = again(facts, &form.tables);
+            form.names = Names::of(pieces, statement, facts, &form.tables);
         }
         for brought in &mut form.tables {
             let target = targets.iter().position(|one| one.table.id == brought.table.id);
@@ -276,7 +264,7 @@ impl ComputeForm {
             Single { target: Target::Any, sql, traits, insert_id: InsertId::FromServer };
         let written = Written { values, subqueries: &[] };
         let fetches = Fetching { form: self, written, catalog, select_limit: None, met }.fetches();
-        Ok(Compute { statement, fetches, home: None, groups: None, apart, first: Vec::new() })
+        Ok(Compute { statement, fetches, home: None, groups: Vec::new(), apart, first: Vec::new() })
     }
 
     fn of_tables(
@@ -320,33 +308,8 @@ impl ComputeForm {
                 distinct: false,
             });
         }
-        let (subqueries, again, first) = (Vec::new(), Vec::new(), Vec::new());
-        Ok(Self { tables: brought, subqueries, again, traits, first })
-    }
-}
-
-impl ComputeForm {
-    /// The statement with names of their own for the tables that it names again.
-    fn apart(&self, editor: &Editor<'_>) -> Result<Option<Apart>, Refusal> {
-        if self.again.is_empty() {
-            return Ok(None);
-        }
-        let (mut edits, mut copies) = (Vec::new(), Vec::new());
-        for (number, again) in self.again.iter().enumerate() {
-            let database = self.tables[again.table].table.database.clone();
-            let table = TableName { database, table: format!("_shardline_again_{number}") };
-            let mut text =
-                format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.table));
-            if let Some(name) = &again.name {
-                text += &format!(" AS {}", quote_identifier(name));
-            }
-            edits.push(Edit { pieces: again.pieces.clone(), text: text.into_bytes() });
-            copies.push((again.table, table));
-        }
-        match editor.single(edits, false)? {
-            ShardSql::Edited { sql, .. } => Ok(Some(Apart { sql, copies })),
-            ShardSql::Unchanged => Ok(None),
-        }
+        let (subqueries, names, first) = Default::default();
+        Ok(Self { tables: brought, subqueries, names, traits, first })
     }
 }
 
@@ -360,24 +323,6 @@ fn partitions(pieces: &Pieces<'_>, facts: &Facts, table: &Table) -> Option<Parti
     let text = pieces.sql.get(pieces.start_of(start)..pieces.end_of(clause.end))?;
     let text = format!(" {}", std::str::from_utf8(text).ok()?);
     chosen.then_some(Partitions { pieces: clause, text })
-}
-
-/// Where a statement names tables again.
-fn again(facts: &Facts, tables: &[Brought]) -> Vec<Again> {
-    let place = |instance: &Instance| {
-        let table = instance.table.as_ref()?;
-        tables.iter().position(|brought| brought.table.id == table.id)
-    };
-    let mut seen = BTreeSet::new();
-    let named = facts.instances.iter().filter(|instance| !instance.is_hidden);
-    let named = named.filter_map(|instance| Some((instance, place(instance)?)));
-    let again = named.filter(|(_, table)| !seen.insert(*table));
-    let again = again.map(|(instance, table)| Again {
-        table,
-        pieces: instance.pieces.clone(),
-        name: (!instance.aliased).then(|| instance.name.clone()),
-    });
-    again.collect()
 }
 
 /// Tables, and what is known of each reference to them.
@@ -552,5 +497,12 @@ pub(crate) fn bind(
             first.iter().map(text).collect()
         }
     };
-    Ok(Plan::Compute(Box::new(Compute { statement, fetches, home, groups: None, apart, first })))
+    Ok(Plan::Compute(Box::new(Compute {
+        statement,
+        fetches,
+        home,
+        groups: Vec::new(),
+        apart,
+        first,
+    })))
 }

@@ -4,16 +4,17 @@
 use crate::{
     lexer::TokenKind,
     parse::{Pieces, locking_clause},
-    plan::{Compute, DERIVED_TABLE, Groups, InsertId, Single, TableName, Target},
+    plan::{Compute, DERIVED_TABLE, Groups, TableName},
     planner::{
         functions,
-        grouped::{ALL_ROWS, full_name, is_shown_whole, merged},
+        grouped::{ALL_ROWS, full_name, is_shown_whole},
+        part::Part,
         scatter::has_aggregate,
         select::ReadForm,
         shape::{self, Shape},
     },
     splice::Edit,
-    template::{BindInput, Editor, Form},
+    template::{BindInput, Editor},
 };
 use std::ops::Range;
 
@@ -36,8 +37,9 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     }
     let rest = if own.limit.is_none() { ALL_ROWS } else { b"" };
     let sql = [make.as_slice(), rest].concat();
-    let (scatter, template) = merged(&sql, form.database.as_deref(), input, &pieces)?;
-    let Form::Read(ReadForm { scatter: Ok(read), .. }) = template.form() else { return None };
+    let input = BindInput { sql: &sql, params: None, ids: None, ..*input };
+    let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
+    let (read, scatter) = (part.form()?, part.scatter()?);
     let database = read.facts.instances.first()?.database.clone();
     let unknown = read.facts.columns().filter(|column| !is_shown_whole(column));
     let mut unknown = unknown.map(|column| column.name.as_str());
@@ -56,25 +58,16 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     let replaces = table.clone().any(|index| pieces.is(index, TokenKind::Parameter));
     let statement = editor.single(vec![edit], replaces).ok()?;
     let head = format!("CREATE TEMPORARY TABLE {} AS (", full_name(&name)).into_bytes();
-    Some(Compute {
-        statement: Single {
-            target: Target::Any,
-            sql: statement,
-            traits,
-            insert_id: InsertId::None,
-        },
-        fetches: Vec::new(),
-        home: None,
-        apart: None,
-        first: Vec::new(),
-        groups: Some(Box::new(Groups {
-            table: name,
-            make: [&head, make.as_slice(), b") LIMIT 0"].concat(),
-            scatter,
-            reads_through: !is_table,
-            shown: Vec::new(),
-        })),
-    })
+    let make = [&head, make.as_slice(), b") LIMIT 0"].concat();
+    let groups = Groups {
+        table: name,
+        make,
+        scatter,
+        reads_through: !is_table,
+        totals: false,
+        shown: Vec::new(),
+    };
+    Some(Compute::of_groups(statement, traits, vec![groups]))
 }
 
 /// Where the parentheses of the only table stand that the statement reads, which is a derived one.
@@ -93,7 +86,7 @@ fn derived(pieces: &Pieces<'_>, shape: &Shape) -> Option<Range<usize>> {
     (opens && alone).then_some(start..end)
 }
 
-fn is_grouped(pieces: &Pieces<'_>, shape: &Shape) -> bool {
+pub(super) fn is_grouped(pieces: &Pieces<'_>, shape: &Shape) -> bool {
     !shape.group_by.is_empty() || shape.items.iter().any(|item| has_aggregate(pieces, item.clone()))
 }
 

@@ -433,3 +433,27 @@ pub(crate) fn volatile_in(pieces: &Pieces<'_>, mut part: Range<usize>) -> Option
     let index = part.find(|&index| word(index))?;
     Some(String::from_utf8_lossy(pieces.text(index)).to_uppercase())
 }
+
+/// Whether it asks when the statement has begun. SYSDATE() does not: it is another moment in each row on one server too.
+pub(crate) fn reads_clock(pieces: &Pieces<'_>) -> bool {
+    calls(pieces, 0..pieces.len(), &["NOW", "CURDATE", "CURTIME", "UNIX_TIMESTAMP"]).is_some()
+        || (0..pieces.len()).any(|index| pieces.is_any_word(index, VOLATILE_WORDS))
+}
+
+/// Refuses RAND() with a constant seed where several shards would each begin its sequence.
+pub(crate) fn seeded_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+    let is_seeded = |index: usize| {
+        pieces.is(index + 1, TokenKind::LeftParen)
+            && pieces.is_word(index, "RAND")
+            && !pieces.is(index + 2, TokenKind::RightParen)
+            // A column is a new seed in each row.
+            && (pieces.identifier(index + 2).is_none() || pieces.is(index + 3, TokenKind::LeftParen))
+    };
+    if !(0..pieces.len()).any(is_seeded) {
+        return Ok(());
+    }
+    Err(Refusal::not_supported(
+        "RAND() with a seed would give the same numbers on each shard",
+        "leave the seed out, or give the shard key a value in WHERE",
+    ))
+}

@@ -6,22 +6,23 @@
 //! The statement becomes two: one that selects every group key, column and plain aggregate that the clauses
 //! need, and the rest of it, which reads them as the columns `_0`, `_1` .. of one table.
 
+mod totals;
+
 use crate::{
     bind::{BoundColumn, Facts, column_parts},
-    digest::Digest,
-    lexer::{Lexer, TokenKind},
+    lexer::TokenKind,
     parse::{self, Pieces, piece_of},
-    plan::{Compute, Groups, InsertId, Plan, Scatter, ShardSql, Single, TableName, Target, Traits},
+    plan::{Compute, Groups, ShardSql, TableName, Traits},
     planner::{
-        self, functions,
+        functions,
+        part::Part,
         scatter::{
             ScatterForm, has_aggregate,
-            item::{AggregateFunction, Item, ItemKind, kind_of, same},
+            item::{Aggregate, AggregateFunction, Item, ItemKind, kind_of, same},
         },
     },
     splice::{Edit, Splicer},
-    template::{BindInput, Editor, Template, alias},
-    view::SessionView,
+    template::{BindInput, Editor, alias},
 };
 use shardline_model::{catalog::Column, predicate::quote_identifier};
 use sqlparser::ast::{Expr, Visit, Visitor};
@@ -31,46 +32,55 @@ use std::{
 };
 
 /// The table of the groups.
-const TABLE: &str = "_shardline_groups";
+pub(super) const TABLE: &str = "_shardline_groups";
+
 /// The plan for one execution; None where all rows have to be brought to one server instead.
-pub(crate) fn bind(
+pub(crate) fn bind(form: &ScatterForm, traits: Traits, editor: &Editor<'_>) -> Option<Compute> {
+    if traits.locks || !is_more_than_plain(form, &editor.pieces().ok()?) {
+        return None;
+    }
+    let (sql, groups) = split(form, editor, TABLE.into())?;
+    Some(Compute::of_groups(
+        ShardSql::Edited { sql, keeps_parameters: false },
+        traits,
+        vec![groups],
+    ))
+}
+
+/// The rest of a query about groups, without parameters, and the groups, which it reads from `table`.
+pub(super) fn split(
     form: &ScatterForm,
-    traits: Traits,
-    input: &BindInput<'_>,
     editor: &Editor<'_>,
-) -> Option<Compute> {
+    table: String,
+) -> Option<(Vec<u8>, Groups)> {
     let pieces = editor.pieces().ok()?;
     let has_star = form.items.iter().any(|item| matches!(item.kind, ItemKind::Star(_)));
-    if traits.locks || has_star || !is_more_than_plain(form, &pieces) {
+    if has_star || functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_some() {
         return None;
     }
     let mut splicer = editor.splicer(&pieces, Vec::new(), true);
     // What keeps the names of select items is written here.
-    splicer.edits.retain(|edit| !edit.pieces.is_empty());
-    let database = form.facts.instances.first()?.database.clone();
-    let table = TableName { database, table: TABLE.into() };
+    splicer.edits.take_insertions();
+    let table = TableName { database: form.facts.instances.first()?.database.clone(), table };
     let mut writer = Writer::new(form, &pieces, splicer)?;
     let statement = writer.statement(&table)?;
     let groups = writer.groups();
     let sql = [&groups, ALL_ROWS].concat();
-    let (scatter, _) = merged(&sql, form.database.as_deref(), input, &pieces)?;
+    let input = BindInput { sql: &sql, params: None, ids: None, ..*editor.input };
+    let scatter = Part::of(input, form.database.as_deref(), pieces.mode)?.scatter()?;
     let make = format!("CREATE TEMPORARY TABLE {} AS ", full_name(&table)).into_bytes();
     let make = [&make, groups.as_slice(), b" LIMIT 0"].concat();
-    let sql = ShardSql::Edited { sql: statement, keeps_parameters: false };
-    Some(Compute {
-        statement: Single { target: Target::Any, sql, traits, insert_id: InsertId::None },
-        fetches: Vec::new(),
-        home: None,
-        apart: None,
-        first: Vec::new(),
-        groups: Some(Box::new(Groups {
+    Some((
+        statement,
+        Groups {
             table,
             make,
             scatter,
             reads_through: false,
+            totals: form.shape.rollup,
             shown: writer.shown,
-        })),
-    })
+        },
+    ))
 }
 
 /// Whether it is about groups, and merging their plain aggregates does not answer it.
@@ -83,32 +93,15 @@ fn is_more_than_plain(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
     let aggregates =
         around || plain || clauses.into_iter().any(|clause| has_aggregate(pieces, clause));
     (aggregates || !shape.group_by.is_empty())
-        && (around || shape.distinct || shape.having.is_some() || !shape.order_by.is_empty())
-        && !shape.rollup
-        && functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
+        && (around
+            || shape.rollup
+            || shape.distinct
+            || shape.having.is_some()
+            || !shape.order_by.is_empty())
 }
 
 /// The session's limit is for what the client gets.
 pub(crate) const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
-
-/// The plan of a query whose rows the rest of the statement reads; None where they are not merged.
-pub(crate) fn merged(
-    sql: &[u8],
-    database: Option<&str>,
-    input: &BindInput<'_>,
-    pieces: &Pieces<'_>,
-) -> Option<(Scatter, Template)> {
-    let view = SessionView { database, sql_mode: pieces.mode, allow_explicit_ids: false };
-    let mut digest = Digest::new();
-    digest.scan(sql, view.sql_mode).ok()?;
-    let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
-    let template = planner::plan(&tokens, &view, input.catalog).ok()?;
-    let input = BindInput { sql, literals: &digest.literals, params: None, ids: None, ..*input };
-    match template.bind(&input) {
-        Ok(Plan::Scatter(scatter)) => Some((scatter, template)),
-        Ok(_) | Err(_) => None,
-    }
-}
 
 pub(crate) fn full_name(table: &TableName) -> String {
     format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.table))
@@ -258,13 +251,23 @@ impl<'a> Writer<'a> {
         sql.extend_from_slice(if form.shape.distinct { b"DISTINCT " } else { b"" });
         for (number, (item, range)) in form.items.iter().zip(&form.shape.items).enumerate() {
             sql.extend_from_slice(if number > 0 { b", " } else { b"" });
-            let text = self.text(item.expr.clone(), Clause::Items)?;
-            self.shown.push((0..self.selected.len()).find(|number| name(*number) == text));
+            let text = match item.kind {
+                ItemKind::Constant => self.splicer.text(item.expr.clone()),
+                _ => self.text(item.expr.clone(), Clause::Items)?,
+            };
+            let shown = match item.kind {
+                ItemKind::Aggregate(_) => self.column(self.splicer.text(item.expr.clone())),
+                _ => text.clone(),
+            };
+            self.shown.push((0..self.selected.len()).find(|number| name(*number) == shown));
             sql.extend_from_slice(&text);
             sql.push(b' ');
             sql.extend_from_slice(&self.name_of(item, range));
         }
         sql.extend_from_slice(format!(" FROM {}", full_name(table)).as_bytes());
+        if form.shape.rollup {
+            sql.extend_from_slice(&self.with_rollup()?);
+        }
         if let Some(having) = form.shape.having.clone() {
             sql.extend_from_slice(b" WHERE ");
             sql.extend_from_slice(&self.text(having, Clause::Having)?);
@@ -292,6 +295,10 @@ impl<'a> Writer<'a> {
                 let last = range.end - 1..range.end;
                 [b"AS ".as_slice(), &self.splicer.text(last)].concat()
             }
+            // A text is its own name, without its quotes.
+            (None, ItemKind::Constant) if !self.pieces.is(range.start, TokenKind::Parameter) => {
+                Vec::new()
+            }
             (None, _) => alias(self.pieces, range).text,
         }
     }
@@ -315,8 +322,7 @@ impl<'a> Writer<'a> {
     /// A part of a clause, with columns of the groups' table for what these have.
     fn text(&mut self, range: Range<usize>, clause: Clause) -> Option<Vec<u8>> {
         let facts = &self.form.facts;
-        let is_key = |key: &&Range<usize>| same(self.pieces, (*key).clone(), range.clone(), facts);
-        if let Some(key) = self.keys.iter().find(is_key).cloned() {
+        if let Some(key) = self.key_like(range.clone()) {
             return self.plain(key);
         }
         if matches!(kind_of(self.pieces, range.clone(), facts), ItemKind::Aggregate(_)) {
@@ -344,6 +350,14 @@ impl<'a> Writer<'a> {
         Some(self.splicer.with(edits).text(range))
     }
 
+    /// The group key that is the same as an expression.
+    fn key_like(&self, range: Range<usize>) -> Option<Range<usize>> {
+        let is_it = |key: &&Range<usize>| {
+            same(self.pieces, (*key).clone(), range.clone(), &self.form.facts)
+        };
+        self.keys.iter().find(is_it).cloned()
+    }
+
     /// The end of a group key of more than a name that begins here.
     fn key_at(&self, index: usize, end: usize) -> Option<Option<usize>> {
         let is_column = |key: &Range<usize>| {
@@ -356,11 +370,13 @@ impl<'a> Writer<'a> {
         let Some(key) = found else { return Some(None) };
         // Within an expression a quotient has more digits than its column.
         let divides = |index: usize| self.pieces.text(index) == b"/";
-        (!key.clone().any(divides)).then_some(Some(index + key.len()))
+        // Whether it is NULL there in a row of totals depends on the server.
+        (!key.clone().any(divides) && !self.form.shape.rollup).then_some(Some(index + key.len()))
     }
 
     /// A key or a column, which has one value in a group, or that of any of its rows.
     fn plain(&mut self, range: Range<usize>) -> Option<Vec<u8>> {
+        let range = if self.form.shape.rollup { self.key_like(range)? } else { range };
         if let Some((end, bound)) = self.names.columns.get(&range.start)
             && *end == range.end
             && !self.form.facts.definition(*bound).is_some_and(is_shown_whole)
@@ -384,6 +400,9 @@ impl<'a> Writer<'a> {
                 return None;
             }
         }
+        if self.form.shape.rollup {
+            return self.total(&aggregate, range);
+        }
         let text = self.splicer.text(range);
         Some(self.column(text))
     }
@@ -401,11 +420,19 @@ impl<'a> Writer<'a> {
         if self.pieces.mode.server_version < 100_000 {
             return None;
         }
-        let open = if aggregate.distinct { "(DISTINCT " } else { "(" };
-        let argument = self.splicer.text(aggregate.argument);
-        let call = |name: &str| [name.as_bytes(), open.as_bytes(), &argument, b")"].concat();
-        let (sum, count) = (self.column(call("SUM")), self.column(call("COUNT")));
+        if self.form.shape.rollup {
+            return self.total(&aggregate, range);
+        }
+        let (sum, count) = self.sum_and_count(&aggregate);
         Some([b"(", sum.as_slice(), b"/", &count, b")"].concat())
+    }
+
+    /// The columns of which an average is the quotient.
+    fn sum_and_count(&mut self, aggregate: &Aggregate) -> (Vec<u8>, Vec<u8>) {
+        let open = if aggregate.distinct { "(DISTINCT " } else { "(" };
+        let argument = self.splicer.text(aggregate.argument.clone());
+        let call = |name: &str| [name.as_bytes(), open.as_bytes(), &argument, b")"].concat();
+        (self.column(call("SUM")), self.column(call("COUNT")))
     }
 
     /// Whether a name means the column `bound` in this clause, and the clause may name it.

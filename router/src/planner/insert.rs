@@ -175,7 +175,13 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
             let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
             Ok(Form::Rehearse(Box::new(form)))
         }
-        placed => placed.map(Form::Insert),
+        placed => placed.map(|mut form| {
+            form.traits.inserts_one_row = form.rows.len() == 1
+                && !returning
+                && !meets(pieces)
+                && !functions::sets_insert_id(pieces);
+            Form::Insert(form)
+        }),
     }
 }
 
@@ -309,7 +315,9 @@ fn placed(
     check_counts(&layout, &rows, columns.len())?;
     let empty = rows.iter().all(|row| row.values.is_empty());
     let place = |column: usize| place_of(&table, &columns, &rows, column);
-    let auto = table.auto_increment.map(place);
+    // The server of a single table counts by itself.
+    let is_single = matches!(table.kind, TableKind::Single { .. });
+    let auto = table.auto_increment.filter(|_| !is_single).map(place);
     let hidden = auto.as_ref().is_some_and(|auto| auto.position.is_none())
         && !empty
         && layout.list_close.is_none()

@@ -151,7 +151,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let touching = touching(context, &facts, &statement, &targets);
     let table = targets.first().map(|i| facts.instances[*i].name.clone()).unwrap_or_default();
     let several = check_several(&facts, returning, limited)
-        .and_then(|()| functions::assigned_once(assigns_variables));
+        .and_then(|()| functions::assigned_once(assigns_variables))
+        .and_then(|()| functions::seeded_once(pieces));
     let (several, strangers) = match several {
         Ok(()) => match Strangers::of(&facts, context.catalog, WherePlace::of_change(pieces)) {
             Ok(strangers) => (Ok(()), strangers),

@@ -66,7 +66,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
             || functions::counts_found_rows(pieces)
             || functions::sets_insert_id(pieces)
             || all.clone().any(|index| pieces.is(index, TokenKind::Assign)),
-        locks_names: false,
+        ..Traits::default()
     };
     let Statement::Query(query) = statement.as_ref() else {
         return untold::plan(

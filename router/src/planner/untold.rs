@@ -81,7 +81,7 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
         opens_no_snapshot: false,
         returns_rows: (!writes && !pieces.is_word(verb, "DO")) || returning,
         assigns_variables,
-        locks_names: false,
+        ..Traits::default()
     };
     let single_shard = context.catalog.shards.len() == 1;
     if candidates.view && !single_shard {

@@ -6,6 +6,7 @@ use crate::{
     plan::{Compute, InsertId, Plan, Refusal, Scatter, ShardSql, Target},
     planner::{
         self, compute::ComputeForm, derived, functions, grouped, scatter::build, select::ReadForm,
+        union,
     },
     route::{Destination, Values},
 };
@@ -79,7 +80,7 @@ impl Template {
             bound => return bound,
         };
         if let Ok(scatter) = &form.scatter
-            && let Some(compute) = grouped::bind(scatter, form.traits, input, editor)
+            && let Some(compute) = grouped::bind(scatter, form.traits, editor)
         {
             return Ok(Plan::Compute(Box::new(compute)));
         }
@@ -87,6 +88,11 @@ impl Template {
             && let Some(compute) = derived::bind(form, input, editor)
         {
             return Ok(Plan::Compute(Box::new(compute)));
+        }
+        if form.scatter.is_err()
+            && let Some(plan) = union::bind(form, editor)
+        {
+            return Ok(plan);
         }
         let limit = input.session.select_limit;
         let again;
@@ -131,7 +137,9 @@ impl Template {
             .map(|instance| instance.name.as_str())
             .collect();
         let strangers = scatter.strangers.reason(shards.iter().copied());
+        let prepared = strangers.is_empty().then(|| built.prepared(&scatter.shape)).flatten();
         Ok(Plan::Scatter(Scatter {
+            prepared: prepared.map(Box::new),
             parts: parts(shards, &scatter.strangers, |edits| built.text(edits)),
             merge: built.merge,
             traits: form.traits,

@@ -123,7 +123,8 @@ SELECT LOWER(city), COUNT(*) FROM cu GROUP BY city HAVING COUNT(*) > 1 AND MAX(c
 SELECT COUNT(*) FROM cu HAVING COUNT(*) > 100;
 SELECT SUM(credit) / COUNT(*), MAX(id) - MIN(id), COALESCE(SUM(credit), 0) + 1 FROM cu;
 SELECT IF(COUNT(*) > 3, 'many', 'few') FROM cu;
-SELECT city, SUM(credit) FROM cu GROUP BY city WITH ROLLUP;
+-- Which spelling of a city its group shows is open.
+SELECT UPPER(city), SUM(credit) FROM cu GROUP BY city WITH ROLLUP;
 SELECT status, cu_id, COUNT(*) FROM co GROUP BY status, cu_id WITH ROLLUP;
 SELECT COUNT(DISTINCT city), COUNT(DISTINCT city, boss), COUNT(DISTINCT boss) FROM cu;
 SELECT LOWER(city), MIN(name) m FROM cu GROUP BY city ORDER BY m, city;

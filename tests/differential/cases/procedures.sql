@@ -61,23 +61,33 @@ SET sql_mode = DEFAULT;
 #! loose
 CALL quotes('b');
 DROP PROCEDURE quotes;
+#! mariadb
 BEGIN NOT ATOMIC DECLARE i INT DEFAULT 20; WHILE i < 24 DO INSERT INTO account VALUES (i, 'block', i); SET i = i + 1; END WHILE; END;
 SELECT * FROM account WHERE id >= 20 ORDER BY id;
+#! mariadb
 IF (SELECT COUNT(*) FROM account WHERE owner = 'block') = 4 THEN DELETE FROM account WHERE owner = 'block'; END IF;
 SELECT COUNT(*) FROM account WHERE owner = 'block';
 #! error 1644
 SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'no more';
 #! error 1645
 RESIGNAL;
+#! mariadb
 EXECUTE IMMEDIATE 'SELECT owner FROM account WHERE id = ?' USING 2;
 SET @t = 'account';
+#! mariadb
 EXECUTE IMMEDIATE CONCAT('SELECT COUNT(*) FROM ', @t, ' WHERE id < ?') USING 2 + 2;
 #! loose
+#! mariadb
 PREPARE s FROM CONCAT('SELECT id, ? AS told FROM ', @t, ' WHERE id = ?');
+#! mariadb
 EXECUTE s USING CONCAT('a', 'b'), 1 + 1;
 #! error 1210
+#! mariadb
 EXECUTE IMMEDIATE 'SELECT ?';
 #! error 1295
+#! mariadb
 EXECUTE IMMEDIATE 'EXECUTE s';
+#! mariadb
 CREATE PROCEDURE dynamic(IN name VARCHAR(20)) EXECUTE IMMEDIATE CONCAT('SELECT MAX(id) FROM ', name);
+#! mariadb
 CALL dynamic('account');

@@ -108,6 +108,7 @@ DELETE FROM entries;
 INSERT INTO renamed (number) VALUES (100);
 #! error 1050
 CREATE VIEW rich AS SELECT 1;
+#! mariadb
 CREATE VIEW IF NOT EXISTS rich AS SELECT 1 AS one;
 CREATE OR REPLACE VIEW rich AS SELECT id, owner, branch FROM va WHERE balance > 2000;
 SELECT * FROM rich ORDER BY id;
@@ -195,6 +196,7 @@ SELECT * FROM vs GROUP BY id HAVING id IN (id IS NULL, 1) ORDER BY id;
 SET @n = '2x', @u = CAST(1 AS UNSIGNED);
 #! loose
 PREPARE s FROM 'SELECT id FROM vs ORDER BY id LIMIT ? OFFSET ?';
+#! mariadb
 EXECUTE s USING @n, @u;
 CREATE FUNCTION vf(x INT) RETURNS INT DETERMINISTIC RETURN (SELECT x + 1);
 SELECT vf(id) FROM vs ORDER BY id;

@@ -44,7 +44,7 @@ impl Session {
     }
 
     /// What the session has set, but for what concerns its transaction.
-    pub(in crate::execute) fn state_alone(&self) -> SessionState {
+    pub(crate) fn state_alone(&self) -> SessionState {
         let mut state = self.state.clone();
         if state.variable("autocommit").is_some() {
             state.set_variable_default("autocommit");

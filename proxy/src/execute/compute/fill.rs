@@ -2,14 +2,14 @@
 //! may be on its way while the next is written.
 
 use super::{
-    super::scatter::Sources,
+    super::{outgoing::Outgoing, scatter::Sources},
     keys::Gathering,
     scratch::{Scratch, Sent},
 };
 use crate::{
     backend::PooledConnection,
     error::SqlError,
-    session::{Session, answer::Protocol, branches::WatchFailure, failure::Failure},
+    session::{Session, branches::WatchFailure, failure::Failure},
 };
 use bytes::Bytes;
 use shardline_router::plan::{Fetch, ShardStatement};
@@ -62,7 +62,7 @@ impl Session {
             return Ok(());
         }
         let (table, before) = (&filling.fetch.table.table, scratch.rows());
-        let mut sources = self.send_parts(parts, Protocol::Text).await?;
+        let mut sources = self.send_parts(parts, Outgoing::Query).await?;
         let brought = self.bring(filling, scratch, &mut sources).await;
         tracing::trace!(table, rows = scratch.rows() - before, "rows came");
         // What a condition warns of, the statement itself will warn of.

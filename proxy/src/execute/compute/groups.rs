@@ -1,7 +1,7 @@
 //! Whole groups, merged of the shards' parts, as a table of a row for each.
 
 use super::{
-    super::{relay::ShownAs, scatter::Sources},
+    super::{outgoing::Outgoing, relay::ShownAs, scatter::Sources},
     scratch::Scratch,
 };
 use crate::{
@@ -40,11 +40,14 @@ impl Session {
         groups: &Groups,
         scratch: &mut Scratch,
     ) -> Result<ShownAs, Failure> {
-        let mut sources = self.send_parts(&groups.scatter.parts, Protocol::Text).await?;
+        let mut sources = self.send_parts(&groups.scatter.parts, Outgoing::Query).await?;
         let brought = self.bring_merged(groups, scratch, &mut sources).await;
         let closed = self.close_sources(sources, brought.is_ok()).await;
-        let columns = brought?;
+        let mut columns = brought?;
         closed?;
+        if groups.totals {
+            columns.iter_mut().for_each(with_totals);
+        }
         Ok(match groups.table.table == DERIVED_TABLE {
             true => ShownAs::Derived { columns, reads_through: groups.reads_through },
             false => {
@@ -86,6 +89,16 @@ impl Session {
             self.ship(scratch).await?;
         }
         Ok(definitions)
+    }
+}
+
+/// What a server says otherwise of a column where there are totals, for which it finds groups by their order and not by a table.
+fn with_totals(column: &mut ColumnDefinition) {
+    const BINARY_FLAG: u16 = 1 << 7;
+    const GROUP_FLAG: u16 = 1 << 15;
+    column.flags &= !GROUP_FLAG;
+    if column.org_table.is_empty() && column.charset == BINARY_CHARSET {
+        column.flags |= BINARY_FLAG;
     }
 }
 

@@ -15,6 +15,8 @@ pub(super) mod literal;
 mod rows;
 pub(super) mod scratch;
 
+pub(crate) use scratch::expected_rows;
+
 use self::{
     fill::Filling,
     keys::{KEYS_MAX, Next, Order},
@@ -144,7 +146,9 @@ impl Session {
         if self.transaction.is_transactional() {
             return self.fill_all(plan, scratch, true).await;
         }
-        if plan.fetches.len() < 2 && plan.fetches.iter().all(|fetch| fetch.portions.len() < 2) {
+        if plan.fetches.len() + plan.groups.len() < 2
+            && plan.fetches.iter().all(|fetch| fetch.portions.len() < 2)
+        {
             return self.fill_all(plan, scratch, false).await;
         }
         self.transaction.begin_read();
@@ -212,10 +216,11 @@ impl Session {
                 self.fill(fetch, scratch).await?;
             }
         }
-        let shown = match &plan.groups {
-            Some(groups) => self.fill_groups(groups, scratch).await?,
-            None => ShownAs::Own,
-        };
+        let mut shown = ShownAs::Own;
+        for groups in &plan.groups {
+            self.finish_filling(scratch).await?;
+            shown = self.fill_groups(groups, scratch).await?;
+        }
         self.finish_filling(scratch).await?;
         scratch.copy_again(plan).await?;
         Ok(shown)

@@ -419,22 +419,26 @@ async fn estimate(
     order: &mut Order<'_>,
 ) -> Result<(), BackendError> {
     for (place, query) in order.queries() {
-        let explain = [b"EXPLAIN ", query].concat();
-        match connection.query_rows(&explain, TextLimits::default()).await {
-            Ok(answer) => {
-                let mut columns = answer.columns.iter();
-                let rows = columns.position(|column| column.name.as_ref() == b"rows");
-                let told =
-                    answer.rows.first().zip(rows).and_then(|(row, at)| row.get(at)?.as_ref());
-                let told = told.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
-                // Nothing is told where it sees that there are none.
-                order.estimate(place, told.unwrap_or(0.0));
-            }
+        match expected_rows(connection, query).await {
+            Ok(rows) => order.estimate(place, rows),
             Err(BackendError::Server { .. }) => {}
             Err(error) => return Err(error),
         }
     }
     Ok(())
+}
+
+/// How many rows a server expects to look at for a query of one table.
+pub(crate) async fn expected_rows(
+    connection: &mut PooledConnection,
+    query: &[u8],
+) -> Result<f64, BackendError> {
+    let answer =
+        connection.query_rows(&[b"EXPLAIN ", query].concat(), TextLimits::default()).await?;
+    let rows = answer.columns.iter().position(|column| column.name.as_ref() == b"rows");
+    let told = answer.rows.first().zip(rows).and_then(|(row, at)| row.get(at)?.as_ref());
+    // Nothing is told where it sees that there are none.
+    Ok(told.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok()).unwrap_or(0.0))
 }
 
 /// The statement that takes a file with the rows of a table.

@@ -52,7 +52,9 @@ pub(crate) fn bind(
     let alone = placed.keys().next().copied().filter(|_| placed.len() == 1 && can_be_one);
     if let Some(shard) = one_row.or(alone) {
         check_others(form, values, input.catalog, shard)?;
-        let replaces_parameter = edits.iter().any(|edit| !edit.pieces.is_empty());
+        // With its id the text is another one each time, and not worth preparing.
+        let replaces_parameter = edits.iter().any(|edit| !edit.pieces.is_empty())
+            || (!edits.is_empty() && !form.returning && values.params.iter().all(is_short_text));
         let sql = editor.single(edits, replaces_parameter).map_err(BindError::Refused)?;
         return Ok(Plan::Single(Single {
             target: Target::Shard(shard),
@@ -100,6 +102,16 @@ pub(crate) fn bind(
         indexes,
         follows: Vec::new(),
     }))
+}
+
+/// Whether a value is the same as a literal, and no burden to a statement's text.
+fn is_short_text(value: &Literal<'_>) -> bool {
+    const BYTES_MAX: usize = 4_096;
+    match value {
+        Literal::Null | Literal::Integer(_) | Literal::Decimal(_) | Literal::Temporal(_) => true,
+        Literal::Text(text) => text.len() <= BYTES_MAX,
+        Literal::Float(_) | Literal::Encoded(_) | Literal::Bytes(_) => false,
+    }
 }
 
 fn refused<T>(reason: impl Into<String>, hint: &str) -> Result<T, BindError> {
@@ -211,6 +223,9 @@ fn explicit_id(
 }
 
 fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
+    if let TableKind::Single { .. } = form.table.kind {
+        return InsertId::FromServer;
+    }
     let first = ids.iter().find_map(|id| match id {
         RowId::Generated(id) => Some(*id),
         RowId::Explicit(_) => None,

@@ -12,9 +12,13 @@ mod weighed;
 use crate::{
     bind::BoundColumn,
     conjunct::piece_value,
+    lexer::TokenKind,
     parse::{Pieces, locking_clause},
-    plan::{ColumnRef, Merge, OrderKey, Refusal},
-    planner::scatter::{ScatterForm, has_aggregate, item::ItemKind},
+    plan::{ColumnRef, Merge, OrderKey, PreparedPart, Refusal},
+    planner::{
+        scatter::{ScatterForm, has_aggregate, item::ItemKind},
+        shape::Shape,
+    },
     route::Values,
     splice::{Edit, Splicer},
 };
@@ -30,7 +34,24 @@ pub(crate) struct Built<'a> {
 impl Built<'_> {
     /// The text, with these edits before others at the same place.
     pub(crate) fn text(&self, more: Vec<Edit>) -> Vec<u8> {
-        self.splicer.with(more).text(0..self.end)
+        match more.is_empty() {
+            true => self.splicer.text(0..self.end),
+            false => self.splicer.with(more).text(0..self.end),
+        }
+    }
+
+    /// The text with parameters, where they stand in FROM and WHERE, of which no hidden column has a copy, and in LIMIT,
+    /// which is written anew.
+    pub(crate) fn prepared(&self, shape: &Shape) -> Option<PreparedPart> {
+        let (pieces, all) = (self.splicer.pieces, self.splicer.params?.len());
+        let count =
+            |range: Range<usize>| range.filter(|at| pieces.is(*at, TokenKind::Parameter)).count();
+        let parameters = count(shape.list_end..shape.filter_end);
+        let of_limit = shape.limit.as_ref().map_or(0, |limit| count(limit.pieces.clone()));
+        (parameters > 0 && parameters + of_limit == all).then(|| {
+            let splicer = Splicer { params: None, ..self.splicer.with(Vec::new()) };
+            PreparedPart { sql: splicer.text(0..self.end), parameters }
+        })
     }
 }
 
@@ -80,8 +101,7 @@ pub(crate) fn build<'a>(
 ) -> Result<Built<'a>, Refusal> {
     // Insertions are the aliases of select items, which copies of the items must not have.
     let mut splicer = splicer;
-    let (aliases, edits) = splicer.edits.into_iter().partition(|edit| edit.pieces.is_empty());
-    splicer.edits = edits;
+    let aliases = splicer.edits.take_insertions();
     let mut builder = Builder {
         form,
         pieces,
@@ -151,7 +171,7 @@ impl<'a> Builder<'a> {
         }
         self.in_groups = false;
         self.limit(&mut merge)?;
-        if shape.distinct && !self.hidden.is_empty() {
+        if shape.distinct && !self.hidden.is_empty() && merge.limit != Some(0) {
             // Texts that are equal may have several weights: a shard that counts these as
             // rows of their own must neither cut them off nor be the only one to compare.
             if merge.distinct.is_none() {
@@ -215,7 +235,8 @@ impl<'a> Builder<'a> {
         let offset = clause.offset.map(number).transpose()?.unwrap_or(0);
         merge.limit = Some(limit);
         merge.offset = offset;
-        let text = format!("LIMIT {}", limit.saturating_add(offset)).into_bytes();
+        let needed = if limit == 0 { 0 } else { limit.saturating_add(offset) };
+        let text = format!("LIMIT {needed}").into_bytes();
         self.splicer.edits.push(Edit { pieces: clause.pieces, text });
         Ok(())
     }

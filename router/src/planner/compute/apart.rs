@@ -1,0 +1,205 @@
+//! A statement that names each of its tables once, for MySQL, which reads a temporary table no more often. Further
+//! references get copies of the table; those to a query of WITH get a copy of the query, over copies of its tables.
+
+use super::{Brought, ComputeForm};
+use crate::{
+    bind::Facts,
+    parse::{Pieces, piece_of},
+    plan::{Apart, Refusal, ShardSql, TableName},
+    planner::{functions, grouped::full_name},
+    splice::Edit,
+    template::Editor,
+};
+use shardline_model::predicate::quote_identifier;
+use sqlparser::ast::{Query, Statement, TableFactor, Visit, Visitor};
+use std::{
+    collections::BTreeSet,
+    ops::{ControlFlow, Range},
+};
+
+/// Most copies of queries for one statement: each that is named twice doubles those that it names.
+const QUERIES_MAX: usize = 64;
+
+/// Where a statement names what it reads.
+#[derive(Debug, Default)]
+pub(super) struct Names {
+    references: Vec<Reference>,
+    /// The queries of WITH, from their names to their last parentheses.
+    queries: Vec<Range<usize>>,
+}
+
+#[derive(Debug)]
+struct Reference {
+    to: Named,
+    pieces: Range<usize>,
+    /// The name that its columns are qualified with, unless it has an alias.
+    name: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Named {
+    /// By its place in the form.
+    Table(usize),
+    /// By its place in [`Names::queries`].
+    Query(usize),
+}
+
+impl Names {
+    pub(super) fn of(
+        pieces: &Pieces<'_>,
+        statement: &Statement,
+        facts: &Facts,
+        tables: &[Brought],
+    ) -> Self {
+        let mut finder = Finder { pieces, names: Vec::new(), found: Self::default() };
+        // Otherwise a copy would not have the same rows, or a name may mean two things: the server says what it cannot do.
+        let copies_queries = pieces.mode.server_version < 100_000
+            && functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
+            && !functions::assigns_variables(pieces)
+            && facts.instances.iter().all(|instance| !instance.is_hidden)
+            && statement.visit(&mut finder).is_continue();
+        let mut names = if copies_queries { finder.found } else { Self::default() };
+        let named = facts.instances.iter().filter(|instance| !instance.is_hidden);
+        names.references.extend(named.filter_map(|instance| {
+            let id = instance.table.as_ref()?.id;
+            Some(Reference {
+                to: Named::Table(tables.iter().position(|brought| brought.table.id == id)?),
+                pieces: instance.pieces.clone(),
+                name: (!instance.aliased).then(|| instance.name.clone()),
+            })
+        }));
+        names
+    }
+
+    /// Whether it is that of a recursive query to itself.
+    fn is_recursion(&self, reference: &Reference) -> bool {
+        matches!(reference.to, Named::Query(query) if self.queries[query].contains(&reference.pieces.start))
+    }
+}
+
+/// Finds the queries of WITH and the references to them; breaks off where one is within another or has its name.
+struct Finder<'a> {
+    pieces: &'a Pieces<'a>,
+    names: Vec<String>,
+    found: Names,
+}
+
+impl Visitor for Finder<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
+        for name in query.with.iter().flat_map(|with| &with.cte_tables).map(|one| &one.alias.name) {
+            let Some(start) = piece_of(&name.span) else { return ControlFlow::Break(()) };
+            let word = (start..self.pieces.len()).find(|at| self.pieces.is_word(*at, "AS"));
+            let is_plain = !self.names.contains(&name.value)
+                && !self.found.queries.iter().any(|around| around.contains(&start));
+            let Some(word) = word.filter(|_| is_plain) else { return ControlFlow::Break(()) };
+            self.names.push(name.value.clone());
+            self.found.queries.push(start..self.pieces.behind_parenthesis(word + 1));
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
+        if let TableFactor::Table { name, alias, .. } = factor
+            && let [name] = name.0.as_slice()
+            && let Some(name) = name.as_ident()
+            && let Some(query) = self.names.iter().position(|known| *known == name.value)
+            && let Some(at) = piece_of(&name.span)
+        {
+            let name = alias.is_none().then(|| name.value.clone());
+            self.found.references.push(Reference {
+                to: Named::Query(query),
+                pieces: at..at + 1,
+                name,
+            });
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl ComputeForm {
+    /// The statement with names of their own for what it names again; None where it names nothing again.
+    pub(super) fn apart(&self, editor: &Editor<'_>) -> Result<Option<Apart>, Refusal> {
+        let mut copier =
+            Copier { form: self, editor, edits: Vec::new(), copies: Vec::new(), queries: 0 };
+        let mut seen = BTreeSet::new();
+        for reference in &self.names.references {
+            if !self.names.is_recursion(reference) && !seen.insert(reference.to) {
+                let copy = copier.copy(reference.to)?;
+                copier.edits.push(reference.renamed(copy));
+            }
+        }
+        let Copier { edits, copies, .. } = copier;
+        if copies.is_empty() {
+            return Ok(None);
+        }
+        match editor.single(edits, false)? {
+            ShardSql::Edited { sql, .. } => Ok(Some(Apart { sql, copies })),
+            ShardSql::Unchanged => Ok(None),
+        }
+    }
+}
+
+impl Reference {
+    fn renamed(&self, mut text: String) -> Edit {
+        if let Some(name) = &self.name {
+            text += &format!(" AS {}", quote_identifier(name));
+        }
+        Edit { pieces: self.pieces.clone(), text: text.into_bytes() }
+    }
+}
+
+struct Copier<'a> {
+    form: &'a ComputeForm,
+    editor: &'a Editor<'a>,
+    edits: Vec<Edit>,
+    copies: Vec<(usize, TableName)>,
+    /// How many were copied.
+    queries: usize,
+}
+
+impl Copier<'_> {
+    /// The name of a new copy.
+    fn copy(&mut self, of: Named) -> Result<String, Refusal> {
+        match of {
+            Named::Query(query) => self.copy_query(self.form.names.queries[query].clone()),
+            Named::Table(table) => {
+                let database = self.form.tables[table].table.database.clone();
+                let copy = TableName {
+                    database,
+                    table: format!("_shardline_again_{}", self.copies.len()),
+                };
+                let name = full_name(&copy);
+                self.copies.push((table, copy));
+                Ok(name)
+            }
+        }
+    }
+
+    /// It is written behind the query itself, where it sees the same.
+    fn copy_query(&mut self, query: Range<usize>) -> Result<String, Refusal> {
+        self.queries += 1;
+        if self.queries > QUERIES_MAX {
+            return Err(Refusal::not_supported(
+                format!(
+                    "queries of WITH are read more than {QUERIES_MAX} times, and MySQL needs a copy of their tables each time"
+                ),
+                "keep the rows of the first ones in a table",
+            ));
+        }
+        let (name, names) = (format!("`_shardline_with_{}`", self.queries), &self.form.names);
+        let mut edits = Vec::new();
+        for reference in names.references.iter().filter(|one| query.contains(&one.pieces.start)) {
+            let copy =
+                if names.is_recursion(reference) { name.clone() } else { self.copy(reference.to)? };
+            edits.push(reference.renamed(copy));
+        }
+        // With values for its parameters, so that the statement has as many as it had.
+        let pieces = self.editor.pieces()?;
+        let text = self.editor.splicer(&pieces, edits, true).text(query.start + 1..query.end);
+        let text = [b", ", name.as_bytes(), b" ", &text].concat();
+        self.edits.push(Edit { pieces: query.end..query.end, text });
+        Ok(name)
+    }
+}

@@ -1,0 +1,49 @@
+//! A query that is cut out of a statement, or written for it, planned as if a client had sent it.
+
+use crate::{
+    digest::Digest,
+    lexer::{Lexer, SqlMode},
+    plan::{Plan, Scatter},
+    planner::{self, scatter::ScatterForm, select::ReadForm},
+    template::{BindInput, Form, Template},
+    view::SessionView,
+};
+
+/// The query with the values of one execution.
+pub(super) struct Part<'a> {
+    pub(super) template: Template,
+    digest: Digest,
+    input: BindInput<'a>,
+}
+
+impl<'a> Part<'a> {
+    /// That of the text and the parameters of `input`, whose literals are not looked at.
+    pub(super) fn of(
+        input: BindInput<'a>,
+        database: Option<&str>,
+        sql_mode: SqlMode,
+    ) -> Option<Self> {
+        let view = SessionView { database, sql_mode, allow_explicit_ids: false };
+        let mut digest = Digest::new();
+        digest.scan(input.sql, sql_mode).ok()?;
+        let tokens = Lexer::tokenize(input.sql, sql_mode).ok()?;
+        let template = planner::plan(&tokens, &view, input.catalog).ok()?;
+        Some(Self { template, digest, input })
+    }
+
+    pub(super) fn input(&self) -> BindInput<'_> {
+        BindInput { literals: &self.digest.literals, ids: None, ..self.input }
+    }
+
+    /// None where no values let each shard answer for its own rows.
+    pub(super) fn form(&self) -> Option<&ScatterForm> {
+        let Form::Read(ReadForm { scatter, .. }) = self.template.form() else { return None };
+        scatter.as_ref().ok()
+    }
+
+    /// None where its rows are not merged.
+    pub(super) fn scatter(&self) -> Option<Scatter> {
+        let Ok(Plan::Scatter(scatter)) = self.template.bind(&self.input()) else { return None };
+        Some(scatter)
+    }
+}

@@ -1,0 +1,206 @@
+//! A UNION of arms whose rows are just those of all shards: each shard unites its own, and the results are merged. What they
+//! are ordered or told apart by must be a column of one kind in all arms, whose weights can then be compared.
+
+use super::Union;
+use crate::{
+    bind::{BoundColumn, same_name},
+    lexer::TokenKind,
+    parse::Pieces,
+    plan::{ColumnRef, Merge, OrderKey, Scatter, SortColumn},
+    planner::{
+        part::Part,
+        scatter::{
+            ScatterForm,
+            item::ItemKind,
+            weight::{Comparison, Weights, column_comparison},
+        },
+        shape,
+    },
+    template::BindInput,
+};
+use shardline_model::{catalog::Column, predicate::quote_identifier};
+
+/// An arm as the merge sees it.
+struct Arm<'a> {
+    form: &'a ScatterForm,
+    /// The name of each column of its result and the table's column that it is, as far as there are such; none at all
+    /// where a star stands for a join.
+    columns: Vec<(Option<String>, Option<BoundColumn>)>,
+    /// What it selects behind them.
+    hidden: Vec<Vec<u8>>,
+}
+
+impl<'a> Arm<'a> {
+    fn of(form: &'a ScatterForm) -> Self {
+        Self { form, columns: Self::columns(form).unwrap_or_default(), hidden: Vec::new() }
+    }
+
+    fn columns(form: &ScatterForm) -> Option<Vec<(Option<String>, Option<BoundColumn>)>> {
+        let mut columns = Vec::new();
+        for item in &form.items {
+            match &item.kind {
+                ItemKind::Star(of) => {
+                    let &[instance] = of.as_slice() else { return None };
+                    let all = form.facts.instances[instance].table.as_ref()?.columns.iter();
+                    let shown = all.enumerate().filter(|(_, one)| !one.invisible);
+                    columns.extend(shown.map(|(column, one)| {
+                        (Some(one.name.clone()), Some(BoundColumn { instance, column }))
+                    }));
+                }
+                ItemKind::Column(bound) => columns.push((item.name(&form.facts), Some(*bound))),
+                _ => columns.push((item.alias.clone(), None)),
+            }
+        }
+        Some(columns)
+    }
+
+    /// What the column at `place` is compared by, and its kind.
+    fn sort_column(&mut self, place: usize) -> Option<(SortColumn, (&'a str, Comparison))> {
+        let (facts, shape) = (&self.form.facts, &self.form.shape);
+        let bound = self.columns.get(place)?.1?;
+        let column = facts.definition(bound)?;
+        let compare = column_comparison(column);
+        match compare {
+            Comparison::ByType => {}
+            // Equal texts may have several weights, which would be rows of their own.
+            Comparison::Collation(_)
+                if !shape.distinct && shape.group_by.is_empty() && column.name.is_ascii() => {}
+            _ => return None,
+        }
+        let table = quote_identifier(&facts.instances[bound.instance].name);
+        let text = format!("{table}.{}", quote_identifier(&column.name));
+        let Weights { weight, pad } = Weights::of(text.as_bytes(), &compare, facts).ok()?;
+        let [weight, pad] = [weight, pad].map(|text| {
+            self.hidden.push(text?);
+            Some(ColumnRef::Hidden(self.hidden.len() - 1))
+        });
+        Some((
+            SortColumn { value: ColumnRef::Visible(place), weight, pad },
+            (kind(column), compare),
+        ))
+    }
+
+    /// The place of the only column of this name.
+    fn named(&self, name: &str) -> Option<usize> {
+        let is_it =
+            |place: &usize| self.columns[*place].0.as_ref().is_some_and(|one| same_name(one, name));
+        let mut places = (0..self.columns.len()).filter(is_it);
+        places.next().filter(|_| places.next().is_none())
+    }
+}
+
+/// Columns of one kind keep their order when they are united.
+fn kind(column: &Column) -> &str {
+    match column.column_type.split(['(', ' ']).next().unwrap_or_default() {
+        "tinyint" | "smallint" | "mediumint" | "bigint" | "decimal" => "int",
+        other => other,
+    }
+}
+
+/// What the rows of all arms are compared by at `place`.
+fn sort_column(arms: &mut [Arm<'_>], place: usize) -> Option<SortColumn> {
+    let mut each = arms.iter_mut().map(|arm| arm.sort_column(place));
+    let first = each.next()??;
+    each.all(|other| other.as_ref() == Some(&first)).then_some(first.0)
+}
+
+impl Union<'_> {
+    /// The plan, where all arms have their rows on the same shards.
+    pub(super) fn rows(&self) -> Option<Scatter> {
+        let keeps_all = |at: &usize| self.pieces.is_word(at + 1, "ALL");
+        // UNION makes all that stands before it distinct.
+        let distinct = !keeps_all(self.operators.last()?);
+        if !self
+            .operators
+            .iter()
+            .all(|at| self.pieces.is_word(*at, "UNION") && (distinct || keeps_all(at)))
+        {
+            return None;
+        }
+        let arms = self.arms.iter().map(|(_, part)| part.form().map(Arm::of));
+        let mut arms: Vec<Arm<'_>> = arms.collect::<Option<_>>()?;
+        let mut merge = Merge::default();
+        if distinct {
+            let all = (0..arms[0].columns.len().max(1)).map(|place| sort_column(&mut arms, place));
+            merge.distinct = Some(all.collect::<Option<_>>()?);
+        }
+        let tail = self.order_and_limit(&mut arms, &mut merge)?;
+        let mut each =
+            self.arms.iter().zip(&arms).map(|((_, part), arm)| self.on_shards(part, arm));
+        let mut parts = each.next()??.parts;
+        for other in each {
+            let other = other?.parts;
+            if !parts.iter().map(|part| part.shard).eq(other.iter().map(|part| part.shard)) {
+                return None;
+            }
+            for (part, other) in parts.iter_mut().zip(other) {
+                part.sql.extend_from_slice(if distinct { b" UNION " } else { b" UNION ALL " });
+                part.sql.extend(other.sql);
+            }
+        }
+        parts.iter_mut().for_each(|part| part.sql.extend_from_slice(&tail));
+        let reason = "each shard unites its own rows".into();
+        Some(Scatter { parts, prepared: None, merge, traits: self.form.traits, reason })
+    }
+
+    /// Completes the merge; what the shards are sent of these clauses.
+    fn order_and_limit(&self, arms: &mut [Arm<'_>], merge: &mut Merge) -> Option<Vec<u8>> {
+        let tail = self.editor.splicer(self.pieces, Vec::new(), true).text(self.tail.clone());
+        let query = [b"SELECT 1 ", tail.as_slice()].concat();
+        let pieces = Pieces::of(&query, self.pieces.mode).ok()?;
+        let shape = shape::of(&pieces)?;
+        let number = |at: usize| std::str::from_utf8(pieces.text(at)).ok()?.parse::<u64>().ok();
+        // As a key a parameter is a constant, and no position.
+        let mut order = self.tail.clone().take_while(|at| !self.pieces.is_word(*at, "LIMIT"));
+        if order.any(|at| self.pieces.is(at, TokenKind::Parameter)) {
+            return None;
+        }
+        let mut sent = String::new();
+        for key in &shape.order_by {
+            let place = match number(key.expr.start) {
+                _ if key.expr.len() != 1 => return None,
+                Some(position) => usize::try_from(position).ok()?.checked_sub(1)?,
+                None => arms[0].named(&pieces.identifier(key.expr.start)?)?,
+            };
+            let column = match &merge.distinct {
+                Some(all) => *all.get(place)?,
+                None => sort_column(arms, place)?,
+            };
+            sent += if merge.order_by.is_empty() { " ORDER BY" } else { "," };
+            sent += &format!(" {}{}", place + 1, if key.descending { " DESC" } else { "" });
+            merge.order_by.push(OrderKey { column, descending: key.descending });
+        }
+        merge.hidden = arms[0].hidden.len();
+        if let Some(limit) = &shape.limit {
+            let count = number(limit.count)?;
+            (merge.limit, merge.offset) = (Some(count), limit.offset.map_or(Some(0), number)?);
+            // Rows that differ in their weights alone would use a shard's limit up.
+            if merge.distinct.is_none() || merge.hidden == 0 {
+                sent += &format!(" LIMIT {}", count.saturating_add(merge.offset));
+            }
+        }
+        Some(sent.into_bytes())
+    }
+
+    /// An arm with its hidden columns; None where its own rows would have to be merged first.
+    fn on_shards(&self, part: &Part<'_>, arm: &Arm<'_>) -> Option<Scatter> {
+        let input = part.input();
+        let list_end =
+            Pieces::of(input.sql, self.pieces.mode).ok()?.end_of(arm.form.shape.list_end);
+        let (list, rest) = input.sql.split_at(list_end);
+        let mut sql = list.to_vec();
+        for (number, text) in arm.hidden.iter().enumerate() {
+            let name = format!(" AS `_shardline_{}`", number + 1);
+            sql.extend([b", ", text.as_slice(), name.as_bytes()].concat());
+        }
+        sql.extend_from_slice(rest);
+        let part = Part::of(
+            BindInput { sql: &sql, ..input },
+            self.form.database.as_deref(),
+            self.pieces.mode,
+        )?;
+        part.scatter().filter(|scatter| {
+            scatter.merge == Merge::default() && arm.form.shape.order_by.is_empty()
+        })
+    }
+}

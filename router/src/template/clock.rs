@@ -1,0 +1,25 @@
+//! Whether what a statement does may depend on the time at which a server begins it.
+
+use super::{BindInput, Template};
+use crate::{parse::Pieces, planner::functions};
+use shardline_model::catalog::Column;
+
+impl Template {
+    /// Whether it calls NOW() or its kin, or writes a table whose columns may take the time by themselves.
+    pub fn reads_clock(&self, input: &BindInput<'_>) -> bool {
+        *self.reads_clock.get_or_init(|| {
+            let written = self.touching().written.iter();
+            let mut written =
+                written.filter_map(|name| input.catalog.table(&name.database, &name.table));
+            written.any(|table| table.columns.iter().any(may_take_time))
+                || Pieces::of(input.sql, self.mode)
+                    .is_ok_and(|pieces| functions::reads_clock(&pieces))
+        })
+    }
+}
+
+/// By its default, by ON UPDATE or by a trigger; of the last two the catalog does not know.
+fn may_take_time(column: &Column) -> bool {
+    ["timestamp", "datetime"].iter().any(|kind| column.column_type.starts_with(kind))
+        || column.default.as_ref().is_some_and(|default| default.contains('('))
+}
