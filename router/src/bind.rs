@@ -7,10 +7,9 @@ mod within;
 
 pub(crate) use self::{
     derived::Aggregates,
-    names::{find_table, is_built_in, is_system_schema, same_name},
+    names::{column_parts, find_table, is_built_in, is_system_schema, same_name},
     within::{only_item, selected},
 };
-use crate::lexer::TokenKind;
 use crate::{
     conjunct::Conjuncts,
     parse::{NotUnderstood, Pieces, piece_of},
@@ -405,10 +404,17 @@ impl Binder<'_> {
         if self.facts.instances.len() >= INSTANCES_MAX {
             return unsupported("a statement with so many tables");
         }
+        // Whether they are two names depends on how the servers are set up.
+        let name = alias.unwrap_or(&table.value);
+        let is_alike =
+            |other: &Instance| other.name != name && other.name.eq_ignore_ascii_case(name);
+        if self.facts.instances.iter().any(is_alike) {
+            return unsupported("a pair of table names that differ only in case");
+        }
         self.facts.instances.push(Instance {
             is_built_in: found.is_none() && is_built_in(&database, &table.value),
             table: found,
-            name: alias.unwrap_or(&table.value).to_owned(),
+            name: name.to_owned(),
             database,
             aliased: alias.is_some(),
             scope,
@@ -554,6 +560,16 @@ impl Visitor for Binder<'_> {
         ControlFlow::Continue(())
     }
 
+    /// The parser takes any word for a name where it expects a value. So `SELECT word * FROM t` may be a product that is
+    /// called `t`, and read no table.
+    fn pre_visit_expr(&mut self, expr: &Expr) -> Flow {
+        let Expr::Identifier(name) = expr else { return ControlFlow::Continue(()) };
+        match piece_of(&name.span).is_some_and(|at| self.pieces.is_word(at, "FROM")) {
+            true => flow(unsupported("what stands before FROM")),
+            false => ControlFlow::Continue(()),
+        }
+    }
+
     fn pre_visit_relation(&mut self, relation: &ObjectName) -> Flow {
         let first = name_parts(relation).ok().and_then(|parts| piece_of(&parts.first()?.span));
         match first {
@@ -561,18 +577,4 @@ impl Visitor for Binder<'_> {
             _ => flow(unsupported("a table named in this place")),
         }
     }
-}
-
-/// The parts of a column's name in the tree; None when it is none (a user variable).
-pub(crate) fn column_parts<'e>(expr: &'e Expr, pieces: &Pieces<'_>) -> Option<Vec<&'e str>> {
-    let idents: &[Ident] = match expr {
-        Expr::Identifier(ident) => std::slice::from_ref(ident),
-        Expr::CompoundIdentifier(idents) => idents,
-        _ => return None,
-    };
-    let is_name = |ident: &Ident| {
-        let kind = piece_of(&ident.span).and_then(|piece| pieces.kind(piece));
-        matches!(kind, Some(TokenKind::Word | TokenKind::QuotedIdentifier | TokenKind::Introducer))
-    };
-    idents.iter().all(is_name).then(|| idents.iter().map(|ident| ident.value.as_str()).collect())
 }

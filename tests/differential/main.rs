@@ -3,6 +3,7 @@
 //! `SHARDLINE_SEED` repeats a run, `SHARDLINE_STATEMENTS` sets its length, `SHARDLINE_COMPARE` after how
 //! many writes all tables are compared,
 //! `SHARDLINE_CASES` chooses files of hand-written cases, such as `write,views,write`,
+//! `SHARDLINE_EVERY=1` takes all statements of the servers' own tests and not one in four,
 //! `SHARDLINE_SHOWN` sets how many differences are shown,
 //! `SHARDLINE_DUMP` names a file for the SQL of the tables.
 
@@ -93,6 +94,13 @@ async fn the_servers_own_tests_answer_alike() -> Result<()> {
     // What is refused is told file by file; the list is in docs/sql-surface.md.
     seen.refusals.clear();
     judge("the servers' own tests", &seen)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_statement_of_the_servers_own_tests_is_misread() -> Result<()> {
+    let bench = pair::Bench::start(3).await?;
+    let every = usize::try_from(number("SHARDLINE_EVERY", 4).max(1))?;
+    judge("queries of all files", &corpus::queries::run(&bench, every).await?)
 }
 
 /// Tells what was seen, and fails if anything was refused or differed.

@@ -42,6 +42,9 @@ pub struct Limits {
     /// Largest packet taken from a client, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packet_bytes_max: Option<usize>,
+    /// Bytes of groups and distinct values that one statement may keep in a proxy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merge_bytes_max: Option<usize>,
     /// Rows that one statement may bring to one server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compute_rows_max: Option<usize>,

@@ -1,6 +1,11 @@
 //! Names of tables, and what is known of them without the statement.
 
+use crate::{
+    lexer::TokenKind,
+    parse::{Pieces, piece_of},
+};
 use shardline_model::catalog::{Catalog, Table};
+use sqlparser::ast::{Expr, Ident};
 use std::sync::Arc;
 
 /// Schemas that every server has for itself.
@@ -35,4 +40,18 @@ pub(crate) fn is_built_in(database: &str, table: &str) -> bool {
 /// Whether every server has this schema for itself.
 pub(crate) fn is_system_schema(name: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|schema| schema.eq_ignore_ascii_case(name))
+}
+
+/// The parts of a column's name in the tree; None when it is none (a user variable).
+pub(crate) fn column_parts<'e>(expr: &'e Expr, pieces: &Pieces<'_>) -> Option<Vec<&'e str>> {
+    let idents: &[Ident] = match expr {
+        Expr::Identifier(ident) => std::slice::from_ref(ident),
+        Expr::CompoundIdentifier(idents) => idents,
+        _ => return None,
+    };
+    let is_name = |ident: &Ident| {
+        let kind = piece_of(&ident.span).and_then(|piece| pieces.kind(piece));
+        matches!(kind, Some(TokenKind::Word | TokenKind::QuotedIdentifier | TokenKind::Introducer))
+    };
+    idents.iter().all(is_name).then(|| idents.iter().map(|ident| ident.value.as_str()).collect())
 }

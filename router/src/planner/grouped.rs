@@ -55,7 +55,18 @@ pub(super) fn split(
 ) -> Option<(Vec<u8>, Groups)> {
     let pieces = editor.pieces().ok()?;
     let has_star = form.items.iter().any(|item| matches!(item.kind, ItemKind::Star(_)));
-    if has_star || functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_some() {
+    // To functions of JSON the greatest of truth values is one, and its column a number.
+    let is_of_json = |at: usize| {
+        pieces.text(at).get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"JSON_"))
+    };
+    let around = form.items.iter().filter(|item| item.kind == ItemKind::AroundAggregate);
+    let makes_json = around.map(|item| item.expr.clone()).any(|mut expr| {
+        functions::calls(&pieces, expr.clone(), &["MIN", "MAX"]).is_some() && expr.any(is_of_json)
+    });
+    if has_star
+        || makes_json
+        || functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
+    {
         return None;
     }
     let mut splicer = editor.splicer(&pieces, Vec::new(), true);

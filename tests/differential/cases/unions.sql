@@ -44,4 +44,8 @@ SELECT n, COUNT(DISTINCT kind) FROM ua GROUP BY n WITH ROLLUP;
 WITH ws AS (SELECT n, SUM(x) AS total FROM ua GROUP BY n) SELECT n FROM ws WHERE total = (SELECT MAX(ws.total) FROM ws);
 WITH ws (k) AS (SELECT n FROM ua), wt AS (SELECT a.k FROM ws a JOIN ws b ON a.k = b.k + 1) SELECT COUNT(*) FROM wt, wt u, ua;
 WITH RECURSIVE wr AS (SELECT id FROM ua WHERE n = 10 UNION ALL SELECT ua.id FROM wr JOIN ua ON ua.id = wr.id + 1) SELECT COUNT(*) FROM wr, wr q;
+SELECT COUNT(*) FROM ua JOIN ub ON ua.n = ub.n FOR UPDATE;
+SELECT JSON_OBJECT('any', MAX(n = 2)) FROM ua;
+SELECT DISTINCT DISTINCT * FROM ua ORDER BY id;
+SELECT c.id, (SELECT COUNT(*) FROM ub C WHERE c.n = 2) FROM ua c ORDER BY 1;
 DROP TABLE ua, ub, uc;

@@ -5,6 +5,7 @@
 //! may not differ; `SHARDLINE_FILES` chooses others by a part of their names, with commas between. What these find is for
 //! people to judge: they also test what is one server's own.
 
+pub(crate) mod queries;
 mod script;
 
 use crate::{
@@ -15,8 +16,9 @@ use crate::{
 use anyhow::{Context, Result};
 use shardline_tests::sql;
 use std::{
-    collections::BTreeSet,
-    path::Path,
+    collections::{BTreeMap, BTreeSet},
+    fs::DirEntry,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -116,24 +118,27 @@ const ALWAYS: &[&str] = &[
     "union",
 ];
 
+/// All files with their names, in order.
+fn files() -> Result<BTreeMap<String, PathBuf>> {
+    let folder = std::env::var("SHARDLINE_CORPUS").unwrap_or_else(|_| FOLDER.into());
+    let files = std::fs::read_dir(&folder);
+    let files = files.with_context(|| format!("{folder}: apt-get install mariadb-test-data"))?;
+    let named = |file: DirEntry| {
+        Some((file.file_name().to_str()?.strip_suffix(".test")?.to_owned(), file.path()))
+    };
+    Ok(files.collect::<Result<Vec<_>, _>>()?.into_iter().filter_map(named).collect())
+}
+
 /// Runs the files.
 pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
-    let folder = std::env::var("SHARDLINE_CORPUS").unwrap_or_else(|_| FOLDER.into());
     let chosen = std::env::var("SHARDLINE_FILES").ok();
     let is_chosen = |name: &str| match &chosen {
         Some(parts) => parts.split(',').any(|part| name.contains(part)),
         None => ALWAYS.contains(&name),
     };
-    let files = std::fs::read_dir(&folder);
-    let files = files.with_context(|| format!("{folder}: apt-get install mariadb-test-data"))?;
-    let mut files: Vec<_> = files.collect::<Result<Vec<_>, _>>()?;
-    files.sort_by_key(|file| file.file_name());
     let mut seen = Seen::default();
-    for file in files {
-        let path = file.path();
-        let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let is_test = path.extension().is_some_and(|extension| extension == "test");
-        if is_test && is_chosen(&name) {
+    for (name, path) in files()? {
+        if is_chosen(&name) {
             let found = one(bench, &name, &path).await.with_context(|| name.clone())?;
             let Seen { statements, refusals, differences, .. } = &found;
             eprintln!(

@@ -58,6 +58,15 @@ const LAST: &[&str] = &[
 
 /// The statements of a file, up to where it needs more than one session.
 pub(super) fn statements(text: &str) -> Vec<String> {
+    up_to(text, LAST)
+}
+
+/// Those of all of its sessions, and what else ends as a statement does.
+pub(super) fn all(text: &str) -> Vec<String> {
+    up_to(text, &[])
+}
+
+fn up_to(text: &str, last: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     let mut delimiter = ";".to_owned();
     let (mut statement, mut quote) = (String::new(), None);
@@ -74,7 +83,7 @@ pub(super) fn statements(text: &str) -> Vec<String> {
                 if word == "delimiter" {
                     delimiter = words.next().unwrap_or(";").to_owned();
                 }
-                if LAST.contains(&word.as_str()) {
+                if last.contains(&word.as_str()) {
                     return found;
                 }
                 continue;
@@ -104,7 +113,7 @@ pub(super) fn statements(text: &str) -> Vec<String> {
                 let word = words.next().unwrap_or_default().to_lowercase();
                 if word == "delimiter" {
                     delimiter = words.next().unwrap_or(";").to_owned();
-                } else if LAST.contains(&word.as_str()) {
+                } else if last.contains(&word.as_str()) {
                     return found;
                 } else if !text.is_empty() && !is_command(&word) {
                     found.push(text);

@@ -151,7 +151,12 @@ impl Session {
         {
             return self.fill_all(plan, scratch, false).await;
         }
-        self.transaction.begin_read();
+        if plan.statement.traits.locks {
+            self.transaction.begin_statement();
+            self.transaction.keep_snapshots();
+        } else {
+            self.transaction.begin_read();
+        }
         let filled = self.fill_all(plan, scratch, false).await;
         // Whatever went wrong may have ended it already.
         if self.transaction.is_transactional() {
