@@ -317,6 +317,17 @@ impl Supervisor {
         }
     }
 
+    /// Whether a majority confirms that the shard has this primary still, and that nobody is replacing it. A process
+    /// that stood still wakes with the catalog of before, and would take the new primary for a replica gone astray.
+    async fn is_current(&self, shard: &Shard) -> bool {
+        let Ok(status) = self.status().await else { return false };
+        let catalog = self.meta.catalog();
+        status.confirmed
+            && catalog.epoch >= status.epoch
+            && !catalog.handovers.contains_key(&shard.id)
+            && catalog.shards.get(&shard.id).is_some_and(|now| now.primary == shard.primary)
+    }
+
     async fn status(&self) -> Result<ClusterStatus, SupervisorError> {
         let status = self.meta.cluster_status().await;
         status.map_err(|error| SupervisorError::Metadata(chain(&error)))

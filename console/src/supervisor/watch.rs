@@ -167,6 +167,12 @@ impl Watch {
         {
             return;
         }
+        if matches!(command, Command::Follow(..) | Command::Rebuild(..))
+            && !self.supervisor.is_current(shard).await
+        {
+            tracing::info!(shard = %shard.name, ?command, "left to the next look");
+            return;
+        }
         match command {
             Command::Note(kind, text) => self.supervisor.note(shard, kind, &text).await,
             Command::Lead => {
