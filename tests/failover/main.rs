@@ -5,6 +5,7 @@
 //! `SHARDLINE_FAILOVER_SECONDS` says how long servers fail at random, `SHARDLINE_FAILOVER_SEED` repeats a
 //! run's choices.
 
+mod claims;
 mod elsewhere;
 mod faults;
 mod full_disk;
@@ -205,12 +206,7 @@ async fn replicas_are_copied_when_the_log_is_gone() -> Result<()> {
     };
     let own = [&stop, open, "INSERT INTO f.entry VALUES (1, 3000, 1)"];
     sql::run(&mut connection, &own).await?;
-    wait::until("it has a copy", Duration::from_secs(60), || async {
-        let journal = world.journal().await?;
-        ensure!(journal.contains("has a copy of the primary"), "{journal}");
-        Ok(())
-    })
-    .await?;
+    world.journal_says("has a copy of the primary").await?;
     world.healthy().await?;
     let seen = clients.finish().await?;
     world.check(&seen).await

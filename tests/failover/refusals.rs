@@ -2,7 +2,7 @@
 
 use crate::{
     faults::signal,
-    world::{World, says},
+    world::{Server, World, says},
 };
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
@@ -14,14 +14,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_replica_is_promoted_that_may_lack_something() -> Result<()> {
     let world = World::start(2).await?;
-    world.healthy().await?;
+    world.settled().await?;
     let primary = world.primary("s1").await?;
     let replica = world.pid(&other(&world, 1).await?)?;
     let pid = world.pid(&primary)?;
     // The replica first: it may alone have acknowledged something.
     signal(replica, Signal::STOP)?;
     signal(pid, Signal::STOP)?;
-    journal_says(&world, "may alone have acknowledged").await?;
+    world.journal_says("may alone have acknowledged").await?;
     ensure!(world.primary("s1").await?.name == primary.name, "it was replaced nevertheless");
     signal(replica, Signal::CONT)?;
     wait::until("the shard works again", PATIENCE, || async {
@@ -38,12 +38,7 @@ async fn no_replica_is_promoted_that_may_lack_something() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_policy_of_suggest_says_what_could_be_done() -> Result<()> {
     let world = World::start(1).await?;
-    world.healthy().await?;
-    world.command(&["failover", "suggest"]).await?;
-    let primary = world.primary("s1").await?;
-    let pid = world.pid(&primary)?;
-    signal(pid, Signal::STOP)?;
-    journal_says(&world, "the policy is suggest").await?;
+    let (primary, pid) = hang_under_suggest(&world).await?;
     ensure!(world.primary("s1").await?.name == primary.name, "it was replaced nevertheless");
     signal(pid, Signal::CONT)?;
     world.healthy().await
@@ -81,7 +76,7 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
     };
     let own = [&stop, open, "INSERT INTO f.entry VALUES (1, 3000, 1)"];
     sql::run(&mut connection, &own).await?;
-    journal_says(&world, "was made anew").await?;
+    world.journal_says("was made anew").await?;
     world.healthy().await?;
     wait::until("it has all that the primary has, and nothing else", PATIENCE, || async {
         let mut connection = world.connect(replica).await?;
@@ -96,12 +91,7 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Result<()> {
     let world = World::start(2).await?;
-    world.healthy().await?;
-    world.command(&["failover", "suggest"]).await?;
-    let primary = world.primary("s1").await?;
-    let pid = world.pid(&primary)?;
-    signal(pid, Signal::STOP)?;
-    journal_says(&world, "the policy is suggest").await?;
+    let (primary, pid) = hang_under_suggest(&world).await?;
     for number in [1, 2] {
         let mut connection = world.connect(&other(&world, number).await?).await?;
         if shardline_tests::server::is_mysql() {
@@ -112,7 +102,7 @@ async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Re
     }
     world.command(&["failover", "auto"]).await?;
     let refusal = "none has all that the others have";
-    journal_says(&world, refusal).await?;
+    world.journal_says(refusal).await?;
     // It is tried twice a second.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let journal = world.journal().await?;
@@ -123,16 +113,18 @@ async fn no_replica_is_promoted_whose_history_lacks_something_of_another() -> Re
     world.healthy().await
 }
 
-async fn other(world: &World, number: usize) -> Result<crate::world::Server> {
+async fn other(world: &World, number: usize) -> Result<Server> {
     let servers = world.servers("s1").await?;
     servers.into_iter().nth(number).context("a replica")
 }
 
-async fn journal_says(world: &World, text: &str) -> Result<()> {
-    wait::until("the journal says it", PATIENCE, || async {
-        let journal = world.journal().await?;
-        ensure!(journal.contains(text), "{journal}");
-        Ok(())
-    })
-    .await
+/// The primary of `s1` hangs, and the supervisor has said that it leaves the next step to a person.
+async fn hang_under_suggest(world: &World) -> Result<(Server, u32)> {
+    world.settled().await?;
+    world.command(&["failover", "suggest"]).await?;
+    let primary = world.primary("s1").await?;
+    let pid = world.pid(&primary)?;
+    signal(pid, Signal::STOP)?;
+    world.journal_says("the policy is suggest").await?;
+    Ok((primary, pid))
 }

@@ -166,6 +166,23 @@ impl World {
         }
     }
 
+    /// The same, and the supervisor has had the time to see it.
+    pub(crate) async fn settled(&self) -> Result<()> {
+        self.healthy().await?;
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        self.healthy().await
+    }
+
+    /// Waits until the journal has a text.
+    pub(crate) async fn journal_says(&self, text: &str) -> Result<()> {
+        wait::until("the journal says it", HEALTHY, || async {
+            let journal = self.journal().await?;
+            ensure!(journal.contains(text), "{journal}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Replaces a primary; for how many milliseconds statements waited.
     pub(crate) async fn switch_over(&self, shard: &str) -> Result<u64> {
         let output = self.command(&["switchover", shard, "-o", "json"]).await?;
@@ -225,7 +242,8 @@ impl World {
         wait::until("replicas have what primaries have", HEALTHY, || self.equal()).await
     }
 
-    async fn equal(&self) -> Result<()> {
+    /// All servers of each shard have the same rows.
+    pub(crate) async fn equal(&self) -> Result<()> {
         for shard in ["s1", "s2"] {
             let mut sums = BTreeSet::new();
             for server in self.servers(shard).await? {

@@ -196,7 +196,7 @@ impl Operations {
                 let Base { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
                 Some((name, DumpView { form, began_unix_s: began_ms / 1_000, bytes }))
             });
-            Ok((place.ends()?, place.bytes(), dumps.collect()))
+            Ok::<_, OperationError>((place.ends()?, place.bytes(), dumps.collect()))
         });
         let broken = |error| OperationError::failed("broken", format!("a look ended: {error}"));
         let (ends, bytes, dumps) = looked.await.map_err(broken)??;

@@ -4,6 +4,7 @@
 use super::{OperationError, Operations, ShardView, shards::named};
 use crate::supervisor::{
     Supervisor, SupervisorError, Switched,
+    claim::{Claim, Premise},
     look::{Status, place},
     member::{Member, MemberError},
     provision::provision,
@@ -26,8 +27,6 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// How long a new replica may be away.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Longer than a look of the supervisor's and what follows from it.
-const SETTLED_AFTER: Duration = Duration::from_millis(1_500);
 
 /// A replica that is to be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -125,7 +124,7 @@ impl Operations {
     ) -> Result<Switched, OperationError> {
         let supervisor = self.supervisor()?;
         let id = named(&self.catalog(), name)?.id;
-        supervisor.switchover(id, request.to.as_deref()).await.map_err(failed)
+        Ok(supervisor.switchover(id, request.to.as_deref()).await?)
     }
 
     /// Adds a replica to a shard, which goes on meanwhile.
@@ -141,21 +140,13 @@ impl Operations {
             OperationError::precondition("busy", "another server is being added or removed here")
         })?;
         let shard = named(&self.catalog(), name)?.clone();
-        let mut primary = self.member(&shard.primary);
         match (request.local, &request.server) {
             (true, None) => {
                 let local = self.local.get().ok_or_else(|| {
                     OperationError::precondition("not_local", "this process runs no servers")
                 })?;
-                let whole = primary.has_whole_log().await.map_err(|error| failed(error.into()))?;
                 let address = local.add_replica(&shard.name).await?;
-                let joined = async {
-                    if !whole {
-                        provision(&shard.primary, &address, &self.account).await?;
-                    }
-                    self.join_replica(&shard, &address).await
-                };
-                if let Err(error) = joined.await {
+                if let Err(error) = self.join_replica(name, &address).await {
                     local.remove_replica(&address).await?;
                     return Err(error);
                 }
@@ -164,14 +155,8 @@ impl Operations {
             (false, Some(text)) => {
                 let address = super::joining::address(text)?;
                 self.refuse_known_server(&self.catalog(), &address)?;
-                let mut member = self.member(&address);
-                let has = member.status().await.map_err(|error| failed(error.into()))?.history;
-                if has.is_empty()
-                    && !primary.has_whole_log().await.map_err(|error| failed(error.into()))?
-                {
-                    provision(&shard.primary, &address, &self.account).await?;
-                }
-                self.join_replica(&shard, &address).await?;
+                self.member(&address).status().await?;
+                self.join_replica(name, &address).await?;
             }
             (true, Some(_)) | (false, None) => {
                 let message = "either local, or the address of a server that runs";
@@ -181,28 +166,41 @@ impl Operations {
         self.shard(name).await
     }
 
-    /// A server gets what the primary has; then the primary waits for it, and the catalog has it.
+    /// A primary that is replaced meanwhile ends all connections: that is told as what it is.
     async fn join_replica(
         &self,
-        shard: &Arc<Shard>,
+        name: &str,
+        address: &ServerAddress,
+    ) -> Result<(), OperationError> {
+        let shard = named(&self.catalog(), name)?.clone();
+        let Err(error) = self.join_behind(&shard, address).await else { return Ok(()) };
+        Premise::new(&shard, None).confirm(&self.meta).await?;
+        Err(error)
+    }
+
+    /// A server gets what the primary has; then the primary waits for it, and the catalog has it.
+    async fn join_behind(
+        &self,
+        shard: &Shard,
         address: &ServerAddress,
     ) -> Result<(), OperationError> {
         let (mut primary, mut replica) = (self.member(&shard.primary), self.member(address));
-        let failed = |error: MemberError| failed(error.into());
-        let (has, all) = (
-            steady(&mut replica).await.map_err(failed)?.history,
-            primary.status().await.map_err(failed)?.history,
-        );
+        if steady(&mut replica).await?.history.is_empty() && !primary.has_whole_log().await? {
+            provision(&shard.primary, self.claim(shard, address).await?).await?;
+        }
+        let (has, all) = (steady(&mut replica).await?.history, primary.status().await?.history);
         if let Some(missing) = has.missing_in(&all) {
             let message = format!("{} has {missing}, which the primary lacks", place(address));
             return Err(OperationError::precondition("diverged", message)
                 .hint("empty the server, or make it a copy of the primary"));
         }
-        replica.follow(&shard.primary, true).await.map_err(failed)?;
+        // Where others could take over, one that the catalog does not know must not alone have anything.
+        let is_first = shard.replicas.is_empty();
+        self.claim(shard, address).await?.follow(&shard.primary, is_first).await?;
         let deadline = Instant::now() + CATCH_UP_MAX;
         loop {
-            let all = primary.status().await.map_err(failed)?.history;
-            let status = steady(&mut replica).await.map_err(failed)?;
+            let all = primary.status().await?.history;
+            let status = steady(&mut replica).await?;
             let replication = status.replication.as_ref();
             if let Some(error) =
                 replication.filter(|one| one.broken).and_then(|one| one.error.clone())
@@ -217,11 +215,9 @@ impl Operations {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        if !shard.replicas.is_empty() {
-            // As long as the catalog does not know it, it alone must have nothing.
-            replica.acknowledge(false).await.map_err(failed)?;
+        if is_first {
+            self.claim(shard, &shard.primary).await?.lead().await?;
         }
-        primary.lead().await.map_err(failed)?;
         let mut to = shard.replicas.clone();
         to.push(address.clone());
         let from = shard.replicas.clone();
@@ -257,30 +253,24 @@ impl Operations {
         }
         let from = shard.replicas.clone();
         let to: Vec<_> = from.iter().filter(|one| **one != address).cloned().collect();
-        let last = to.is_empty();
+        let after = Shard { replicas: to.clone(), ..Shard::clone(&shard) };
         self.propose(Change::SetReplicas { shard: shard.id, from, to }).await?;
-        // What does not answer is left as it is.
-        if let Err(error) = replica.stop_replicating().await {
-            tracing::warn!(%error, "a replica that was taken away does not obey");
+        if after.replicas.is_empty() {
+            self.claim(&after, &shard.primary).await?.stop_waiting().await?;
         }
-        if last {
-            self.stop_waiting(&mut primary).await?;
+        // What does not answer is left as it is.
+        let stopped = async {
+            let mut claim =
+                Claim::new(replica, &Premise::outside(shard.id, &address), &self.meta).await?;
+            Ok::<_, SupervisorError>(claim.stop_replicating().await?)
+        };
+        if let Err(error) = stopped.await {
+            tracing::warn!(%error, "a replica that was taken away does not obey");
         }
         if let Some(local) = self.local.get() {
             local.remove_replica(&address).await?;
         }
         self.shard(name).await
-    }
-
-    /// The primary's commits wait for nobody any more. Whoever watches may be about to tell it the
-    /// opposite, by the catalog before.
-    async fn stop_waiting(&self, primary: &mut Member) -> Result<(), OperationError> {
-        let until = Instant::now() + SETTLED_AFTER;
-        while Instant::now() < until {
-            primary.stop_waiting().await.map_err(|error| failed(error.into()))?;
-            tokio::time::sleep(PAUSE * 4).await;
-        }
-        Ok(())
     }
 
     fn replica_to_remove(
@@ -309,6 +299,10 @@ impl Operations {
         })
     }
 
+    async fn claim(&self, shard: &Shard, server: &ServerAddress) -> Result<Claim, SupervisorError> {
+        Claim::new(self.member(server), &Premise::new(shard, None), &self.meta).await
+    }
+
     fn member(&self, address: &ServerAddress) -> Member {
         Member::new(address.clone(), self.account.clone())
     }
@@ -335,12 +329,20 @@ pub(super) fn places(catalog: &Catalog, shard: &Shard) -> (Vec<String>, Option<S
     (replicas, handover.map(|one| format!("{} since epoch {}", one.kind, one.since.0)))
 }
 
-fn failed(error: SupervisorError) -> OperationError {
-    let text = error.to_string();
-    match error {
-        SupervisorError::Metadata(_) => OperationError::unavailable("metadata", text),
-        SupervisorError::Moved(_) => OperationError::precondition("changed_meanwhile", text),
-        SupervisorError::Member(_) => OperationError::unavailable("server", text),
-        SupervisorError::Refused(_) => OperationError::precondition("refused", text),
+impl From<SupervisorError> for OperationError {
+    fn from(error: SupervisorError) -> Self {
+        let text = error.to_string();
+        match error {
+            SupervisorError::Metadata(_) => Self::unavailable("metadata", text),
+            SupervisorError::Moved(_) => Self::precondition("changed_meanwhile", text),
+            SupervisorError::Member(_) => Self::unavailable("server", text),
+            SupervisorError::Refused(_) => Self::precondition("refused", text),
+        }
+    }
+}
+
+impl From<MemberError> for OperationError {
+    fn from(error: MemberError) -> Self {
+        SupervisorError::from(error).into()
     }
 }

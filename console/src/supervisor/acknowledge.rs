@@ -1,6 +1,7 @@
 //! Replicas that begin to acknowledge, or cease to.
 
 use super::{
+    claim::Claim,
     dialect::Dialect,
     member::{Member, MemberError, ORDER_MAX, PAUSE, quoted},
 };
@@ -14,7 +15,7 @@ const HEARTBEATS: &str = "SELECT variable_value FROM information_schema.global_s
 const SENT_FROM_A_PLACE: &str = "SELECT id FROM information_schema.processlist \
      WHERE command = 'Binlog Dump' AND state LIKE '%binlog%'";
 
-impl Member {
+impl Claim {
     /// A replica acknowledges from now on, or does not any more. It applies first what it has received: a receiver that
     /// alone starts again may receive the same twice.
     ///

@@ -3,7 +3,10 @@
 //! again: the catalog says who the primary is before its server takes a write.
 
 use super::{
-    Supervisor, SupervisorError, group::choose, gtid::History, look::place, member::Member,
+    Supervisor, SupervisorError,
+    claim::{Claim, Premise},
+    group::choose,
+    look::place,
     watch::Watch,
 };
 use futures_util::future::join_all;
@@ -61,14 +64,15 @@ impl Watch {
             return Err(refused("who acknowledges has changed meanwhile"));
         }
         let counted = self.group.counted(look);
-        let mut old = supervisor.member(&shard.primary);
-        let replicas = self.members.iter_mut().filter(|member| counted.contains(&member.address));
-        let applied = join_all(replicas.map(|member| async {
-            let history = member.apply_all().await?;
-            Ok::<(ServerAddress, History), SupervisorError>((member.address.clone(), history))
+        let premise = Premise::new(shard, Some(since));
+        let applied = join_all(counted.iter().map(|replica| async {
+            let mut claim = self.claim(replica, &premise).await?;
+            let history = claim.apply_all().await?;
+            Ok::<_, SupervisorError>(((replica.clone(), history), claim))
         }));
-        let (applied, ()) = tokio::join!(applied, fence(&mut old));
-        let histories = applied.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let (applied, ()) = tokio::join!(applied, fence(&supervisor, &shard.primary, &premise));
+        let (histories, mut claims): (Vec<_>, Vec<_>) =
+            applied.into_iter().collect::<Result<_, _>>()?;
         let chosen = choose(&histories).map_err(SupervisorError::Refused)?;
         let change = Change::SetPrimary {
             shard: shard.id,
@@ -77,18 +81,20 @@ impl Watch {
             to: chosen.clone(),
         };
         supervisor.propose(change).await?;
-        let new = self.member(&chosen).ok_or_else(|| refused("the chosen replica is gone"))?;
-        new.lead().await?;
-        let others =
-            |member: &&mut Member| member.address != chosen && member.address != shard.primary;
-        let others = self.members.iter_mut().filter(others);
-        let told = join_all(others.map(|member| async {
+        let new = claims.iter_mut().find(|claim| claim.address == chosen);
+        new.ok_or_else(|| refused("the chosen replica is gone"))?.lead().await?;
+        drop(claims);
+        let premise = Premise::led_by(shard, &chosen, Some(since));
+        let others = shard.replicas.iter().filter(|replica| **replica != chosen);
+        let told = join_all(others.map(|replica| async {
             // Who does not answer is told nothing, and acknowledges nothing to the new primary.
+            let mut member = supervisor.member(replica);
             member.status().await.ok()?;
-            if let Err(error) = member.follow(&chosen, true).await {
+            let mut claim = Claim::new(member, &premise, &supervisor.meta).await.ok()?;
+            if let Err(error) = claim.follow(&chosen, true).await {
                 tracing::warn!(shard = %shard.name, %error, "a replica does not follow yet");
             }
-            Some(member.address.clone())
+            Some(replica.clone())
         }));
         let told = told.await.into_iter().flatten().collect();
         supervisor.propose(Change::EndHandover { shard: shard.id, since }).await?;
@@ -98,10 +104,11 @@ impl Watch {
 
 /// The old primary takes no writes any more, where it can be told. That nothing is acknowledged there
 /// does not depend on it: no replica listens to it.
-async fn fence(old: &mut Member) {
+async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) {
     let told = async {
+        let mut old = supervisor.claim(old, premise).await?;
         old.end_clients().await?;
-        old.refuse_writes().await
+        Ok::<_, SupervisorError>(old.refuse_writes().await?)
     };
     match tokio::time::timeout(FENCE_MAX, told).await {
         Ok(Ok(())) => tracing::info!("the old primary is read-only"),

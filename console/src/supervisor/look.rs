@@ -129,6 +129,17 @@ impl Status {
         found.is_some_and(|one| one.source == source && one.applying && one.by_gtid)
     }
 
+    /// Whether it has the part that it had at another look.
+    pub fn has_part_of(&self, other: &Status) -> bool {
+        let part = |status: &Status| {
+            let replication = status.replication.as_ref();
+            let replication =
+                replication.map(|one| (one.source.clone(), one.receiving, one.applying));
+            (status.writer, status.read_only, replication)
+        };
+        part(self) == part(other)
+    }
+
     /// All that it has, applied or not.
     pub fn received(&self) -> History {
         let received = self.replication.as_ref().map(|one| one.received.clone());

@@ -4,9 +4,9 @@
 //!
 //! Every proxy process has one; that of the live proxy with the smallest id acts, as the metadata
 //! service confirms with a majority. Nothing depends on there being one alone: each step that
-//! matters is a change of the catalog that names what it was decided from.
+//! matters is a change of the catalog that names what it was decided from, or an order
+//! under a [`claim`].
 
-mod acknowledge;
 pub(crate) mod dialect;
 pub mod gtid;
 pub mod look;
@@ -17,24 +17,29 @@ pub mod group;
 #[cfg(test)]
 mod simulation;
 
+mod acknowledge;
+pub mod claim;
 pub mod member;
+mod orders;
 mod outage;
 
 mod failover;
-pub(crate) mod provision;
+pub mod provision;
+mod rebuild;
 pub mod switchover;
 mod watch;
 
 pub use switchover::Switched;
 
 use crate::{exit::chain, up::servers::LocalShards};
+use claim::{Claim, Premise};
 use member::Member;
 use outage::Outage;
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::{ClusterStatus, MetaClient, ProposeError};
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     change::{Applied, Change},
     id::{Epoch, Incarnation, ShardId},
     supervision::{FailoverPolicy, NOTE_BYTES_MAX, NoteKind},
@@ -317,15 +322,12 @@ impl Supervisor {
         }
     }
 
-    /// Whether a majority confirms that the shard has this primary still, and that nobody is replacing it. A process
-    /// that stood still wakes with the catalog of before, and would take the new primary for a replica gone astray.
-    async fn is_current(&self, shard: &Shard) -> bool {
-        let Ok(status) = self.status().await else { return false };
-        let catalog = self.meta.catalog();
-        status.confirmed
-            && catalog.epoch >= status.epoch
-            && !catalog.handovers.contains_key(&shard.id)
-            && catalog.shards.get(&shard.id).is_some_and(|now| now.primary == shard.primary)
+    async fn claim(
+        &self,
+        server: &ServerAddress,
+        premise: &Premise,
+    ) -> Result<Claim, SupervisorError> {
+        Claim::new(self.member(server), premise, &self.meta).await
     }
 
     async fn status(&self) -> Result<ClusterStatus, SupervisorError> {
@@ -369,7 +371,7 @@ impl Supervisor {
         }
     }
 
-    fn member(&self, address: &shardline_model::catalog::ServerAddress) -> Member {
+    fn member(&self, address: &ServerAddress) -> Member {
         Member::new(address.clone(), self.account.clone())
     }
 }

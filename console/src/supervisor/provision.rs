@@ -2,6 +2,7 @@
 //! its beginning any more. MariaDB's are dumped and loaded, MySQL's clone themselves.
 
 use super::{
+    claim::{Claim, LOCK},
     dialect::Dialect,
     gtid::History,
     look::place,
@@ -13,15 +14,12 @@ use crate::{
         follow::position,
         tools::{LoginFile, Tool},
     },
-    exit::chain,
     operations::{
-        OperationError, login,
+        OperationError,
         servers::{Server, quoted, quoted_name},
     },
 };
-use mysql_async::prelude::Queryable;
 use shardline_model::catalog::ServerAddress;
-use shardline_rebalancer::driver::Account;
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -30,8 +28,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Nothing of it is in the new server's own log.
-const QUIET: &[u8] = b"SET SESSION sql_log_bin = 0;\n";
+/// Whose transaction marks a server that has only a part of a copy: a domain of MariaDB's, a server of MySQL's.
+const NO_DOMAIN: &str = "4294967294";
+const NO_SERVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
+/// How long a copy may take.
+const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
 const PACKETS: &str = "--max-allowed-packet=1G";
 /// How long a server that has cloned another one may take to be there again.
 const BACK_MAX: Duration = Duration::from_secs(300);
@@ -44,63 +45,94 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A program is missing, or a server refuses something. The target is of no use then.
 pub(crate) async fn provision(
     source: &ServerAddress,
-    target: &ServerAddress,
-    account: &Account,
+    mut target: Claim,
 ) -> Result<(), OperationError> {
-    let (from, to) = (place(source), place(target));
+    let (from, to) = (place(source), place(&target.address));
     tracing::info!(from, to, "a server gets all that another one has");
-    let mut server = Server::connect(&from, source, account).await?;
-    match Dialect::of_server(&mut server).await? {
-        Dialect::Mariadb => load(server, source, target, account).await,
-        Dialect::Mysql => clone(source, target, account).await,
+    let server = Server::connect(&from, source, &target.account).await?;
+    mark_incomplete(&mut target).await?;
+    match target.dialect {
+        Dialect::Mariadb => load(server, source, target).await,
+        Dialect::Mysql => clone(source, target).await,
     }
 }
 
-/// Takes from a replica all that it has but accounts, where nobody can give it another folder: what nobody acknowledged
-/// is lost, as it is when a server is made anew.
+/// Takes from a replica all that it has but accounts: what nobody acknowledged is lost.
 ///
 /// # Errors
-/// It refuses something.
-pub(crate) async fn empty(target: &ServerAddress, account: &Account) -> Result<(), OperationError> {
-    let refused = |error: MemberError| OperationError::unavailable("server", error.to_string());
-    let mut member = Member::new(target.clone(), account.clone());
-    member.end_clients().await.map_err(refused)?;
-    member.stop_replicating().await.map_err(refused)?;
-    let mut server = Server::connect(&place(target), target, account).await?;
-    if Dialect::of_server(&mut server).await? == Dialect::Mysql {
+/// It refuses something, or the claim is lost.
+pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
+    mark_incomplete(target).await?;
+    if target.dialect == Dialect::Mysql {
         // What it clones takes the place of everything.
         return Ok(());
     }
-    server.run("SET SESSION sql_log_bin = 0, SESSION foreign_key_checks = 0").await?;
-    for name in server.texts("SHOW DATABASES").await?.into_iter().flatten() {
+    target.order("SET SESSION foreign_key_checks = 0").await?;
+    for name in target.texts("SHOW DATABASES").await?.into_iter().flatten() {
         if is_dumped(&name) {
-            server.run(&format!("DROP DATABASE {}", quoted_name(&name))).await?;
+            target.ask(&format!("DROP DATABASE {}", quoted_name(&name)), COPY_MAX).await?;
         }
     }
     Ok(())
+}
+
+/// Gives it a transaction that no primary has. Where its copy is broken off, it is not taken for a replica that has
+/// what its history says. What the claim does from here on is not logged.
+async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
+    if is_incomplete(&target.status().await?.history) {
+        // What still loads a copy of before.
+        target.end_clients().await?;
+    } else {
+        target.step_down().await?;
+        target.stop_replicating().await?;
+        let mark = match target.dialect {
+            Dialect::Mariadb => format!(
+                "SET SESSION gtid_domain_id = {NO_DOMAIN}; DROP DATABASE IF EXISTS _shardline_incomplete"
+            ),
+            Dialect::Mysql => format!(
+                "SET GLOBAL super_read_only = OFF; SET gtid_next = '{NO_SERVER}:1'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC"
+            ),
+        };
+        for sql in mark.split("; ") {
+            target.order(sql).await?;
+        }
+    }
+    let seconds = COPY_MAX.as_secs();
+    target.order(&format!("SET SESSION sql_log_bin = 0, SESSION wait_timeout = {seconds}")).await
+}
+
+fn is_incomplete(history: &History) -> bool {
+    let is_mark = |one: &str| one.starts_with(NO_DOMAIN) || one.starts_with(NO_SERVER);
+    history.to_string().split(',').map(str::trim).any(is_mark)
 }
 
 /// By a dump, with the accounts that there were before it.
 async fn load(
     mut server: Server,
     source: &ServerAddress,
-    target: &ServerAddress,
-    account: &Account,
+    mut target: Claim,
 ) -> Result<(), OperationError> {
     let state = "SELECT @@gtid_binlog_state";
     let before = server.texts(state).await?.concat().concat();
-    copy_accounts(&mut server, target, account).await?;
-    let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
-    let databases: Vec<String> = databases.filter(|name| is_dumped(name)).collect();
-    let (from, to, login) = (source.clone(), target.clone(), account.clone());
+    copy_accounts(&mut server, &mut target).await?;
+    let (from, to, login) = (source.clone(), target.address.clone(), target.account.clone());
+    let all = ["--single-transaction", "--master-data=2", "--routines", "--events"];
+    let all = all.into_iter().chain(["--triggers", "--hex-blob", PACKETS, "--all-databases"]);
+    let others = server.texts("SHOW DATABASES").await?.into_iter().flatten();
+    let others = others.filter(|name| !is_dumped(name));
+    let others = others.map(|name| format!("--ignore-database={name}"));
+    let all: Vec<String> = all.map(str::to_owned).chain(others).collect();
+    // The client begins only while the claim is ours, and who takes that ends all clients.
+    let head = format!(
+        "DELIMITER //\nIF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
+         SET MESSAGE_TEXT = 'the claim on it is lost'; END IF//\nDELIMITER ;\nSET SESSION sql_log_bin = 0;\n",
+        target.connection_id().unwrap_or(0)
+    );
     let piped = tokio::task::spawn_blocking(move || {
         let scratch = Scratch::new(&to);
         let from = LoginFile::write(&scratch.0.join("from"), &from, &login, Dialect::Mariadb)?;
         let to = LoginFile::write(&scratch.0.join("to"), &to, &login, Dialect::Mariadb)?;
-        let all = ["--single-transaction", "--master-data=2", "--routines", "--events"];
-        let all = all.into_iter().chain(["--triggers", "--hex-blob", PACKETS, "--databases"]);
-        let all: Vec<String> = all.map(str::to_owned).chain(databases).collect();
-        pipe(&scratch.0, &from, &to, &all)
+        pipe(&scratch.0, &from, &to, &head, &all)
     });
     let broken = |error| OperationError::failed("broken", format!("a worker ended: {error}"));
     let at = piped.await.map_err(broken)??;
@@ -108,49 +140,42 @@ async fn load(
         at.ok_or_else(|| Tool::Dump.failed("it does not say where the log was"))?;
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
     // Those that came while it was dumped. Where their statements come again, replicas pass over them.
-    copy_accounts(&mut server, target, account).await?;
-    let mut target = Server::connect(&place(target), target, account).await?;
-    target.run("RESET MASTER").await?;
+    copy_accounts(&mut server, &mut target).await?;
     // The last of a domain is where it stands.
     let state = History::parse(&before).map(|before| before.followed_by(&has));
     let state = state.filter(|state| !state.is_empty()).unwrap_or(has.clone());
-    target.run(&format!("SET GLOBAL gtid_binlog_state = {}", quoted(&state))).await?;
-    target.run(&format!("SET GLOBAL gtid_slave_pos = {}", quoted(&has))).await
+    // One statement, so that it is not left between its mark and its history.
+    let (state, has) = (quoted(&state), quoted(&has));
+    let placed = format!(
+        "BEGIN NOT ATOMIC RESET MASTER; SET GLOBAL gtid_binlog_state = {state}; \
+         SET GLOBAL gtid_slave_pos = {has}; END"
+    );
+    target.ask(&placed, BACK_MAX).await?;
+    Ok(())
 }
 
 /// Those that the target does not have. Roles stay where they are: nobody who works through proxies has any.
-async fn copy_accounts(
-    source: &mut Server,
-    target: &ServerAddress,
-    account: &Account,
-) -> Result<(), OperationError> {
+async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), OperationError> {
     let all = "SELECT user, host FROM mysql.user WHERE is_role = 'N' AND user <> '' LIMIT 10000";
-    let mut target = Server::connect(&place(target), target, account).await?;
     let there = target.texts(all).await?;
-    target.run("SET SESSION sql_log_bin = 0").await?;
     for row in source.texts(all).await?.into_iter().filter(|row| !there.contains(row)) {
         let [user, host] = row.as_slice() else { continue };
         let name = format!("{}@{}", quoted(user), quoted(host));
         let made = source.texts(&format!("SHOW CREATE USER {name}")).await?;
         let grants = source.texts(&format!("SHOW GRANTS FOR {name}")).await?;
         for sql in made.into_iter().chain(grants).flatten() {
-            target.run(&sql).await?;
+            target.order(&sql).await?;
         }
     }
     Ok(())
 }
 
 /// By the servers' own plugin. The target is started again by whoever runs it.
-async fn clone(
-    source: &ServerAddress,
-    target: &ServerAddress,
-    account: &Account,
-) -> Result<(), OperationError> {
-    let name = place(target);
-    let mut server = Server::connect(&name, target, account).await?;
-    server.run("SET GLOBAL super_read_only = OFF").await?;
+async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
+    let (name, account) = (place(&target.address), target.account.clone());
+    target.order("SET GLOBAL super_read_only = OFF").await?;
     let donor = quoted(&place(source));
-    server.run(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
+    target.order(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
     let secure = if account.roots.is_some() { "" } else { " REQUIRE NO SSL" };
     let sql = format!(
         "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{secure}",
@@ -160,23 +185,19 @@ async fn clone(
         quoted(&account.password)
     );
     // It ends with the server: what has become of it is seen afterwards.
-    let cloned = async {
-        let mut connection = mysql_async::Conn::new(login(target, account)).await?;
-        connection.query_drop(&sql).await
-    };
-    let cloned: Result<(), mysql_async::Error> = cloned.await;
+    let cloned = target.ask(&sql, COPY_MAX).await;
     let deadline = Instant::now() + BACK_MAX;
-    let mut member = Member::new(target.clone(), account.clone());
+    let mut member = Member::new(target.address.clone(), account.clone());
     loop {
-        let status = member.status().await;
-        match (status, &cloned) {
-            (Ok(status), _) if !status.history.is_empty() => return Ok(()),
+        let has = member.status().await.map(|status| status.history);
+        match (has, &cloned) {
+            (Ok(has), _) if !has.is_empty() && !is_incomplete(&has) => return Ok(()),
             (_, Err(error)) if Instant::now() >= deadline => {
-                let reason = chain(error).replace(&account.password, "...");
+                let reason = error.to_string().replace(&account.password, "...");
                 return Err(OperationError::failed("clone", reason)
                     .hint("both servers need the plugin mysql_clone.so"));
             }
-            (_, Ok(())) if Instant::now() >= deadline => {
+            (_, Ok(_)) if Instant::now() >= deadline => {
                 return Err(OperationError::timed_out("clone", format!("{name} does not return")));
             }
             _ => tokio::time::sleep(PAUSE).await,
@@ -205,11 +226,12 @@ impl Drop for Scratch {
     }
 }
 
-/// Dumps one server into another; where its log was, if the dump says so.
+/// Dumps one server into another, after the statements of `head`; where its log was, if the dump says so.
 fn pipe(
     scratch: &Path,
     from: &LoginFile,
     to: &LoginFile,
+    head: &str,
     arguments: &[String],
 ) -> Result<Option<LogPlace>, OperationError> {
     let said = |name: &str| {
@@ -223,10 +245,13 @@ fn pipe(
     dump.arg(from.argument()).args(arguments).stdin(Stdio::null());
     let mut dump = Tool::Dump.start(dump.stdout(Stdio::piped()).stderr(dump_log))?;
     let mut client = Tool::Client.command()?;
-    client.arg(to.argument()).args(["--binary-mode", PACKETS]).stdin(Stdio::piped());
+    client
+        .arg(to.argument())
+        .args(["--binary-mode", "--skip-reconnect", PACKETS])
+        .stdin(Stdio::piped());
     let mut client = Tool::Client.start(client.stdout(Stdio::null()).stderr(client_log))?;
     let copied = dump.stdout.take().zip(client.stdin.take()).map(|(out, mut stdin)| {
-        stdin.write_all(QUIET)?;
+        stdin.write_all(head.as_bytes())?;
         copy_from_head(out, stdin)
     });
     let waited = |ended: io::Result<std::process::ExitStatus>, tool: Tool| {

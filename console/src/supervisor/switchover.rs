@@ -2,7 +2,13 @@
 //! what runs may end, and the shard moves on in a fraction of a second. Nothing that commits by
 //! itself fails; a transaction that stays open is rolled back with 1213.
 
-use super::{Supervisor, SupervisorError, gtid::History, look::place, member::Member};
+use super::{
+    Supervisor, SupervisorError,
+    claim::{Claim, Premise},
+    gtid::History,
+    look::place,
+    member::Member,
+};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use shardline_model::{
@@ -28,10 +34,15 @@ const PAUSE: Duration = Duration::from_millis(2);
 /// How often a switchover is tried that a server could not make, and the pause between: clients go on in it.
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
-/// Statements of clients that run, and their open transactions.
-const BUSY: &str = "SELECT p.id FROM information_schema.processlist p LEFT JOIN \
+/// A server looks at its transactions anew only when nobody has asked for 100 ms.
+const TRANSACTIONS_PAUSE: Duration = Duration::from_millis(105);
+/// Statements of clients that run.
+const RUNNING: &str = "SELECT id FROM information_schema.processlist \
+     WHERE user LIKE 'shardline-%' AND command <> 'Sleep' LIMIT 1";
+/// Their open transactions in which none does.
+const IDLE: &str = "SELECT p.id FROM information_schema.processlist p JOIN \
      information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id \
-     WHERE p.user LIKE 'shardline-%' AND (p.command <> 'Sleep' OR t.trx_id IS NOT NULL) LIMIT 1";
+     WHERE p.user LIKE 'shardline-%' AND p.command = 'Sleep'";
 
 /// What a switchover came to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -84,18 +95,21 @@ impl Supervisor {
         let (primary, kind) = (shard.primary.clone(), HandoverKind::Switchover);
         let begun = Instant::now();
         let since = self.propose(Change::BeginHandover { shard: id, primary, kind }).await?.epoch;
-        let switched = self.switch(&shard, since, (&mut old, &mut new)).await;
-        if let Err(error) = switched {
-            self.give_up(&shard, since, &mut old, &error).await;
-            return Err(error);
-        }
+        let to = new.address.clone();
+        let mut old = match self.switch(&shard, since, (old, new)).await {
+            Ok(old) => old,
+            Err(error) => {
+                self.give_up(&shard, since, &error).await;
+                return Err(error);
+            }
+        };
         let switched = Switched {
             shard: shard.name.clone(),
             from: place(&shard.primary),
-            to: place(&new.address),
+            to: place(&to),
             pause_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
-        if let Err(error) = leave(&mut old, &new.address).await {
+        if let Err(error) = leave(&mut old, &to).await {
             tracing::warn!(shard = %shard.name, %error, "the old primary does not follow yet");
         }
         let Switched { from, to, pause_ms, .. } = &switched;
@@ -134,33 +148,38 @@ impl Supervisor {
         Err(SupervisorError::Refused(reason))
     }
 
+    /// The old primary, which is locked until its claim ends.
     async fn switch(
         &self,
         shard: &Arc<Shard>,
         since: Epoch,
-        (old, new): (&mut Member, &mut Member),
-    ) -> Result<(), SupervisorError> {
-        self.followed(since, FOLLOWED_MAX, FOLLOWED_MAX).await?;
-        drain(old).await?;
+        (old, new): (Member, Member),
+    ) -> Result<Claim, SupervisorError> {
+        let premise = Premise::new(shard, Some(since));
+        let (mut old, mut new, ()) = tokio::try_join!(
+            Claim::new(old, &premise, &self.meta),
+            Claim::new(new, &premise, &self.meta),
+            self.followed(since, FOLLOWED_MAX, FOLLOWED_MAX),
+        )?;
+        if !new.status().await?.follows(&place(&shard.primary)) {
+            return Err(new.error("it does not follow the primary any more").into());
+        }
+        drain(&mut old).await?;
         old.order("SET SESSION lock_wait_timeout = 1").await?;
         let locked = old.order("FLUSH TABLES WITH READ LOCK");
         let late = || refused("statements on the shard do not end: see SHOW PROCESSLIST");
         tokio::time::timeout(LOCK_MAX, locked).await.map_err(|_| late())??;
         // Nothing is written any more, as long as this connection lives.
-        let lock = old.connection_id();
         let all = old.status().await?.history;
-        wait_for(new, &all, LOCK_MAX).await?;
+        wait_for(&mut new, &all, LOCK_MAX).await?;
         old.order("DO 0").await?;
-        if lock.is_none() || old.connection_id() != lock {
-            return Err(refused("the old primary's lock was lost"));
-        }
         let (from, to) = (shard.primary.clone(), new.address.clone());
         self.propose(Change::SetPrimary { shard: shard.id, since, from, to }).await?;
         // What fails from here on is set right by whoever watches.
-        if let Err(error) = self.hand_over(shard, since, old, new).await {
+        if let Err(error) = self.hand_over(shard, since, &mut old, &mut new).await {
             tracing::warn!(shard = %shard.name, %error, "a switchover is finished by the supervisor");
         }
-        Ok(())
+        Ok(old)
     }
 
     /// The old primary is locked until nobody listens to it who could acknowledge something, and
@@ -169,14 +188,16 @@ impl Supervisor {
         &self,
         shard: &Shard,
         since: Epoch,
-        old: &mut Member,
-        new: &mut Member,
+        old: &mut Claim,
+        new: &mut Claim,
     ) -> Result<(), SupervisorError> {
         new.lead().await?;
         let others = shard.replicas.iter().filter(|replica| **replica != new.address);
-        let followed = join_all(
-            others.map(|replica| async { self.member(replica).follow(&new.address, true).await }),
-        );
+        let premise = Premise::led_by(shard, &new.address, Some(since));
+        let followed = join_all(others.map(|replica| async {
+            let mut claim = self.claim(replica, &premise).await?;
+            Ok::<_, SupervisorError>(claim.follow(&new.address, true).await?)
+        }));
         let acknowledged = followed.await.iter().any(Result::is_ok);
         if !acknowledged {
             leave(old, &new.address).await?;
@@ -185,15 +206,7 @@ impl Supervisor {
         Ok(())
     }
 
-    async fn give_up(
-        &self,
-        shard: &Shard,
-        since: Epoch,
-        old: &mut Member,
-        error: &SupervisorError,
-    ) {
-        // A connection that is gone has no lock any more.
-        let _ = old.order("UNLOCK TABLES").await;
+    async fn give_up(&self, shard: &Shard, since: Epoch, error: &SupervisorError) {
         if let Err(error) = self.propose(Change::EndHandover { shard: shard.id, since }).await {
             tracing::warn!(shard = %shard.name, %error, "a handover does not end");
         }
@@ -203,7 +216,7 @@ impl Supervisor {
 }
 
 /// The old primary gives up its lock, and becomes a replica; it may be one already.
-async fn leave(old: &mut Member, new: &ServerAddress) -> Result<(), SupervisorError> {
+async fn leave(old: &mut Claim, new: &ServerAddress) -> Result<(), SupervisorError> {
     if old.status().await?.follows(&place(new)) {
         return Ok(());
     }
@@ -247,13 +260,22 @@ async fn wait_for(
 }
 
 /// Waits until nothing runs, for a while: what stays is cut off.
-async fn drain(old: &mut Member) -> Result<(), SupervisorError> {
+async fn drain(old: &mut Claim) -> Result<(), SupervisorError> {
     let deadline = Instant::now() + DRAIN_MAX;
     while Instant::now() < deadline {
-        if !old.is_busy(BUSY).await? {
+        let pause = if old.is_busy(RUNNING).await? {
+            PAUSE
+        } else if old.is_busy(IDLE).await? || old.is_busy(RUNNING).await? {
+            TRANSACTIONS_PAUSE
+        } else {
             return Ok(());
-        }
-        tokio::time::sleep(PAUSE).await;
+        };
+        tokio::time::sleep_until(deadline.min(Instant::now() + pause).into()).await;
+    }
+    // Statements may wait for their rows, and would keep everybody from the lock.
+    for id in old.texts(IDLE).await?.concat() {
+        // It may have ended by itself.
+        drop(old.order(&format!("KILL CONNECTION {id}")).await);
     }
     Ok(())
 }

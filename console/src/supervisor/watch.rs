@@ -1,23 +1,22 @@
 //! Watches one shard: looks at its servers, steps the judgement, and does what it says.
 
 use super::{
-    Part, Supervisor,
+    Part, Supervisor, SupervisorError,
+    claim::{Claim, Premise},
     group::{Command, Group, Rules},
-    look::{Look, place},
+    look::{Look, Seen, place},
     member::Member,
-    provision::{empty, provision},
+    rebuild::Rebuilds,
 };
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use shardline_base::Shutdown;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
-    id::ShardId,
+    id::{Epoch, ShardId},
     supervision::{FailoverPolicy, HandoverKind, NoteKind},
 };
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -26,17 +25,6 @@ use std::{
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// Who has not looked for so long has missed something.
 const BLIND_MAX: Duration = Duration::from_secs(5);
-/// A replica that could not be made anew is left alone for so long.
-const REBUILD_PAUSE: Duration = Duration::from_secs(10);
-
-/// What a server is that gets a copy.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
-    /// One that has nothing.
-    New,
-    /// One that others run: what it has is taken from it.
-    Emptied,
-}
 
 /// One shard under watch.
 pub(super) struct Watch {
@@ -44,11 +32,9 @@ pub(super) struct Watch {
     shard: ShardId,
     pub(super) group: Group,
     /// The primary first.
-    pub(super) members: Vec<Member>,
+    members: Vec<Member>,
     last: Option<Look>,
-    rebuilt: BTreeMap<String, Instant>,
-    /// Replicas that get all that the primary has: nobody else tells them anything.
-    provisioned: Arc<Mutex<BTreeSet<String>>>,
+    rebuilds: Rebuilds,
 }
 
 impl Watch {
@@ -60,8 +46,7 @@ impl Watch {
             group,
             members: Vec::new(),
             last: None,
-            rebuilt: BTreeMap::new(),
-            provisioned: Arc::default(),
+            rebuilds: Rebuilds::default(),
         }
     }
 
@@ -100,7 +85,8 @@ impl Watch {
     /// One look, and what follows.
     pub(super) async fn tick(&mut self, policy: Option<FailoverPolicy>) {
         let catalog = self.supervisor.catalog();
-        let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
+        let shard = catalog.shards.get(&self.shard).filter(|shard| !shard.replicas.is_empty());
+        let Some(shard) = shard.cloned() else { return };
         let look = self.look(&catalog, &shard).await;
         let policy = policy.unwrap_or(catalog.supervision.policy);
         let handover = catalog.handovers.get(&self.shard).copied();
@@ -114,7 +100,9 @@ impl Watch {
             if !same {
                 return;
             }
-            self.obey(&catalog, &shard, command).await;
+            if let Err(error) = self.obey(&shard, handover.map(|one| one.since), &command).await {
+                tracing::warn!(shard = %shard.name, ?command, %error, "left to the next look");
+            }
         }
     }
 
@@ -154,79 +142,69 @@ impl Watch {
         Look { primary, replicas, distant }
     }
 
-    pub(super) fn member(&mut self, address: &ServerAddress) -> Option<&mut Member> {
-        self.members.iter_mut().find(|member| member.address == *address)
+    /// Claims a server that is still what it was at the last look.
+    pub(super) async fn claim(
+        &self,
+        server: &ServerAddress,
+        premise: &Premise,
+    ) -> Result<Claim, SupervisorError> {
+        let mut claim = self.supervisor.claim(server, premise).await?;
+        let now = claim.status().await?;
+        let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
+        let seen = all.find(|seen| seen.address == *server).and_then(Seen::status);
+        match seen.is_some_and(|seen| seen.has_part_of(&now)) {
+            true => Ok(claim),
+            false => {
+                Err(SupervisorError::Moved(format!("{} has changed meanwhile", place(server))))
+            }
+        }
     }
 
-    async fn obey(&mut self, catalog: &Catalog, shard: &Arc<Shard>, command: Command) {
-        if let Command::Follow(replica, _)
-        | Command::Listen(replica)
-        | Command::Acknowledge(replica, _)
-        | Command::Rebuild(replica, _) = &command
-            && self.provisioned.lock().contains(&place(replica))
-        {
-            return;
-        }
-        if matches!(command, Command::Follow(..) | Command::Rebuild(..))
-            && !self.supervisor.is_current(shard).await
-        {
-            tracing::info!(shard = %shard.name, ?command, "left to the next look");
-            return;
-        }
+    async fn obey(
+        &mut self,
+        shard: &Arc<Shard>,
+        handover: Option<Epoch>,
+        command: &Command,
+    ) -> Result<(), SupervisorError> {
+        let premise = Premise::new(shard, handover);
         match command {
-            Command::Note(kind, text) => self.supervisor.note(shard, kind, &text).await,
+            Command::Follow(replica, _)
+            | Command::Listen(replica)
+            | Command::Acknowledge(replica, _)
+            | Command::Rebuild(replica, _)
+                if self.rebuilds.is_busy(replica) => {}
+            Command::Note(kind, text) => self.supervisor.note(shard, *kind, text).await,
             Command::Lead => {
-                let Some(primary) = self.members.first_mut() else { return };
-                match primary.lead().await {
-                    Ok(()) => tracing::info!(shard = %shard.name, "the primary takes writes"),
-                    Err(error) => tracing::warn!(shard = %shard.name, %error, "no primary yet"),
-                }
+                self.claim(&shard.primary, &premise).await?.lead().await?;
+                tracing::info!(shard = %shard.name, "the primary takes writes");
             }
             Command::Follow(replica, acknowledges) => {
-                let Some(member) = self.member(&replica) else { return };
-                let (source, replica) = (&shard.primary, place(&replica));
-                match member.follow(source, acknowledges).await {
-                    Ok(()) => {
-                        let source = place(source);
-                        tracing::info!(shard = %shard.name, replica, source, "a replica follows");
-                    }
-                    Err(error) => {
-                        tracing::warn!(shard = %shard.name, replica, %error, "a replica does not follow");
-                    }
-                }
+                self.claim(replica, &premise).await?.follow(&shard.primary, *acknowledges).await?;
+                let (replica, source) = (place(replica), place(&shard.primary));
+                tracing::info!(shard = %shard.name, replica, source, "a replica follows");
             }
             Command::Listen(replica) => {
-                let Some(member) = self.member(&replica) else { return };
-                let listens = member.order_of_its_own("START SLAVE IO_THREAD").await;
-                let replica = place(&replica);
-                match listens {
-                    Ok(()) => {
-                        tracing::info!(shard = %shard.name, replica, "a replica listens again")
-                    }
-                    Err(error) => {
-                        tracing::warn!(shard = %shard.name, replica, %error, "a replica does not listen");
-                    }
-                }
+                let mut claim = self.claim(replica, &premise).await?;
+                claim.order_of_its_own("START SLAVE IO_THREAD").await?;
+                tracing::info!(shard = %shard.name, replica = place(replica), "a replica listens again");
             }
             Command::Acknowledge(replica, on) => {
-                let Some(member) = self.member(&replica) else { return };
-                if let Err(error) = member.acknowledge(on).await {
-                    tracing::warn!(shard = %shard.name, %error, "a replica does not obey");
+                self.claim(replica, &premise).await?.acknowledge(*on).await?;
+            }
+            Command::SetDistant(on) => {
+                self.supervisor.set_distant(shard, *on).await?;
+                let text = match on {
+                    true => "only replicas in other zones than the primary's acknowledge",
+                    false => "replicas in the primary's own zone may acknowledge",
+                };
+                self.supervisor.note(shard, NoteKind::Done, text).await;
+            }
+            Command::Rebuild(replica, why) => {
+                if self.rebuilds.is_due(replica) {
+                    let claim = self.claim(replica, &premise).await?;
+                    self.rebuilds.begin(&self.supervisor, shard, claim, why).await;
                 }
             }
-            Command::SetDistant(on) => match self.supervisor.set_distant(shard, on).await {
-                Ok(()) => {
-                    let text = match on {
-                        true => "only replicas in other zones than the primary's acknowledge",
-                        false => "replicas in the primary's own zone may acknowledge",
-                    };
-                    self.supervisor.note(shard, NoteKind::Done, text).await;
-                }
-                Err(error) => {
-                    tracing::warn!(shard = %shard.name, %error, "who acknowledges stays as it is");
-                }
-            },
-            Command::Rebuild(replica, why) => self.rebuild(shard, &replica, &why).await,
             Command::BeginFailover(reason) => {
                 let (id, primary) = (shard.id, shard.primary.clone());
                 let kind = HandoverKind::Failover;
@@ -241,94 +219,21 @@ impl Watch {
                 }
             }
             Command::Promote => {
-                let Some(handover) = catalog.handovers.get(&shard.id) else { return };
-                self.promote(shard, handover.since, Instant::now()).await;
+                if let Some(since) = handover {
+                    self.promote(shard, since, Instant::now()).await;
+                }
             }
             Command::EndHandover => {
-                let Some(handover) = catalog.handovers.get(&shard.id) else { return };
-                let since = handover.since;
-                let change = Change::EndHandover { shard: shard.id, since };
-                if let Err(error) = self.supervisor.propose(change).await {
-                    tracing::warn!(shard = %shard.name, %error, "a handover does not end");
+                if let Some(since) = handover {
+                    self.supervisor.propose(Change::EndHandover { shard: shard.id, since }).await?;
                 }
             }
         }
+        Ok(())
     }
 
     /// The last look, for whoever decides on it once more.
     pub(super) fn last(&self) -> Option<&Look> {
         self.last.as_ref()
-    }
-
-    /// Makes a replica anew from the primary's log, where this process runs its server.
-    async fn rebuild(&mut self, shard: &Arc<Shard>, replica: &ServerAddress, why: &str) {
-        let key = place(replica);
-        let tried = self.rebuilt.get(&key);
-        if tried.is_some_and(|at| at.elapsed() < REBUILD_PAUSE) {
-            return;
-        }
-        self.rebuilt.insert(key.clone(), Instant::now());
-        let supervisor = self.supervisor.clone();
-        let outcome = self.make_anew(shard, replica).await;
-        let (kind, text) = match outcome {
-            Ok(()) => (NoteKind::Done, format!("replica {key} was made anew: {why}")),
-            Err(reason) => {
-                (NoteKind::Refused, format!("replica {key} is of no use: {why}; {reason}"))
-            }
-        };
-        supervisor.note(shard, kind, &text).await;
-    }
-
-    /// Has a new server get all that the primary has, however long that takes. The next look after it makes it a replica.
-    fn provision(&self, shard: &Shard, replica: &ServerAddress, before: Before) {
-        let (key, busy, supervisor) =
-            (place(replica), self.provisioned.clone(), self.supervisor.clone());
-        let (shard, replica) = (shard.clone(), replica.clone());
-        busy.lock().insert(key.clone());
-        tokio::spawn(async move {
-            let (source, account) = (&shard.primary, &supervisor.account);
-            let done = async {
-                if before == Before::Emptied {
-                    empty(&replica, account).await?;
-                }
-                provision(source, &replica, account).await
-            };
-            let done = done.await;
-            let (kind, text) = match done {
-                Ok(()) => (NoteKind::Done, format!("replica {key} has a copy of the primary")),
-                Err(error) => {
-                    (NoteKind::Refused, format!("replica {key} gets no copy: {}", error.message))
-                }
-            };
-            supervisor.note(&shard, kind, &text).await;
-            busy.lock().remove(&key);
-        });
-    }
-
-    async fn make_anew(&mut self, shard: &Shard, replica: &ServerAddress) -> Result<(), String> {
-        let local = self.supervisor.local.get().cloned();
-        let local = local.filter(|local| local.runs(replica));
-        let Some(local) = local else {
-            if self.supervisor.catalog().supervision.policy != FailoverPolicy::Auto {
-                return Err(
-                    "it is emptied and gets a copy when the policy is auto: shardline shard \
-                            failover auto"
-                        .to_owned(),
-                );
-            }
-            self.provision(shard, replica, Before::Emptied);
-            return Ok(());
-        };
-        let primary = self.member(&shard.primary).ok_or("the primary has changed")?;
-        let has_whole_log = primary.has_whole_log().await.map_err(|error| error.to_string())?;
-        local.rebuild(replica).await.map_err(|error| error.message)?;
-        let member = self.member(replica).ok_or("it is gone")?;
-        member.forget_connection();
-        if !has_whole_log {
-            self.provision(shard, replica, Before::New);
-            return Ok(());
-        }
-        // It has a new number, and so takes all that there is. The next look says who is to acknowledge.
-        member.follow(&shard.primary, false).await.map_err(|error| error.to_string())
     }
 }
