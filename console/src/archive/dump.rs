@@ -13,6 +13,7 @@ use shardline_rebalancer::driver::Account;
 use std::{
     fs::{self, File},
     io::{self, BufRead, BufReader, Read, Write},
+    path::Path,
     process::Stdio,
 };
 
@@ -92,6 +93,9 @@ pub(super) fn dump(
     form: Form,
     source: &Source<'_>,
 ) -> Result<(Base, Stood), OperationError> {
+    if (form, source.kit.dialect) == (Form::Files, Dialect::Mysql) {
+        return super::clone::take(place, shard, began_ms, source);
+    }
     let path = place.dump(shard, began_ms, form);
     let (log, scratch) = (path.with_extension("log"), path.with_extension("room"));
     let login = LoginFile::write(&path, source.address, source.account, source.kit.dialect)?;
@@ -112,40 +116,47 @@ pub(super) fn dump(
     };
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = tool.start(command.stderr(place.create(&log)?))?;
-    let disk = |error: io::Error| {
-        OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
-    };
-    let written = (|| {
-        let out = Hashed { inner: place.create(&path)?, hash: Sha256::new(), bytes: 0 };
-        let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(disk)?;
-        let lost = || tool.failed("it has no output");
-        let mut said = child.stdout.take().ok_or_else(lost)?;
-        let at = match (form, source.kit.dialect) {
-            (Form::Statements, Dialect::Mariadb) => {
-                copy_from_head(said, &mut encoder).map_err(disk)?.map(Stood::At)
-            }
-            (Form::Statements, Dialect::Mysql) => {
-                copy_with_set(said, &mut encoder).map_err(disk)?.map(Stood::Had)
-            }
-            (Form::Files, _) => io::copy(&mut said, &mut encoder).map(|_| None).map_err(disk)?,
-        };
-        let out = encoder.finish().map_err(disk)?;
-        out.inner.sync_all().map_err(disk)?;
-        Ok((at, out.bytes, digits(&out.hash.finalize())))
-    })();
+    let written = compressed(place, &path, began_ms, form, |out| {
+        let mut said =
+            child.stdout.take().ok_or_else(|| io::Error::other("a program has no output"))?;
+        Ok(match (form, source.kit.dialect) {
+            (Form::Statements, Dialect::Mariadb) => copy_from_head(said, out)?.map(Stood::At),
+            (Form::Statements, Dialect::Mysql) => copy_with_set(said, out)?.map(Stood::Had),
+            (Form::Files, _) => io::copy(&mut said, out).map(|_| None)?,
+        })
+    });
     // One that is not read any more ends by itself.
     drop(child.stdout.take());
     let status = child.wait().map_err(|error| tool.failed(&error.to_string()))?;
     let ended = tool.ended(status, &log);
     let told = fs::read_to_string(&log).unwrap_or_default();
     drop((fs::remove_file(&log), fs::remove_dir_all(&scratch)));
-    let dumped = ended.and(written).and_then(|(at, bytes, sha256)| {
+    let dumped = ended.and(written).and_then(|(base, at)| {
         let at = at.or_else(|| told.lines().rev().find_map(copied_place).map(Stood::At));
         let at = at.ok_or_else(|| tool.failed("it does not say where the log was"))?;
-        let has = Reach::default();
-        Ok((Base { began_ms, run: 0, form, has, bytes, sha256 }, at))
+        Ok((base, at))
     });
     dumped.inspect_err(|_| drop(fs::remove_file(&path)))
+}
+
+/// Writes the file of a dump; its record, but for where it stands in the logs.
+pub(super) fn compressed<T>(
+    place: &Place,
+    path: &Path,
+    began_ms: u64,
+    form: Form,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+) -> Result<(Base, T), OperationError> {
+    let disk = |error: io::Error| {
+        OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
+    };
+    let out = Hashed { inner: place.create(path)?, hash: Sha256::new(), bytes: 0 };
+    let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(disk)?;
+    let written = write(&mut encoder).map_err(disk)?;
+    let Hashed { inner, hash, bytes } = encoder.finish().map_err(disk)?;
+    inner.sync_all().map_err(disk)?;
+    let (has, sha256) = (Reach::default(), digits(&hash.finalize()));
+    Ok((Base { began_ms, run: 0, form, has, bytes, sha256 }, written))
 }
 
 /// Copies a dump; where its server's log was, as it says at its head.

@@ -4,6 +4,7 @@ use super::tools::Tool;
 use crate::{
     local::{Account, Programs, account::LOOPBACK, template::running_as_root},
     operations::OperationError,
+    supervisor::dialect::Dialect,
 };
 use std::{
     fs::{self, File},
@@ -33,6 +34,9 @@ pub(super) fn unpack(
     programs: &Programs,
     account: &Account,
 ) -> Result<(), OperationError> {
+    if Dialect::of(&programs.version) == Dialect::Mysql {
+        return super::clone::unpack(copy, data, programs, account);
+    }
     let (draft, said) = (data.with_extension("draft"), data.with_extension("said"));
     let temporary = data.with_extension("room");
     let disk = |error: io::Error| {
@@ -73,7 +77,7 @@ pub(super) fn unpack(
 }
 
 /// Runs a program to its end, with what is written to it.
-fn run(
+pub(super) fn run(
     tool: Tool,
     mut command: Command,
     said: &Path,

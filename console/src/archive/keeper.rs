@@ -13,7 +13,6 @@ use super::{
 use crate::{
     backup::crew::Crew,
     operations::{OperationError, servers::Server},
-    supervisor::dialect::Dialect,
 };
 use parking_lot::Mutex;
 use shardline_base::Shutdown;
@@ -221,10 +220,7 @@ impl Dumps {
         let address = here.or(servers().next()).unwrap_or(&about.primary).clone();
         let mut server = Server::connect(&about.name, &address, &self.account).await?;
         let kit = Kit::of(&mut server).await?;
-        let form = match kit.dialect {
-            Dialect::Mariadb if here.is_some() => Form::Files,
-            Dialect::Mariadb | Dialect::Mysql => Form::Statements,
-        };
+        let form = if here.is_some() { Form::Files } else { Form::Statements };
         let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
         let databases: Vec<String> = databases.filter(|name| is_dumped(name)).collect();
         let (place, account) = (self.place.clone(), self.account.clone());

@@ -12,6 +12,7 @@ pub(crate) mod tools;
 
 mod log_file;
 
+mod clone;
 pub(crate) mod dump;
 pub(crate) mod follow;
 mod points;

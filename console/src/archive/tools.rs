@@ -33,6 +33,7 @@ pub(crate) enum Tool {
     MysqlDump,
     MysqlBinlog,
     MysqlClient,
+    MysqlServer,
 }
 
 impl Tool {
@@ -47,6 +48,7 @@ impl Tool {
             Tool::MysqlDump => "mysqldump",
             Tool::MysqlBinlog => "mysqlbinlog",
             Tool::MysqlClient => "mysql",
+            Tool::MysqlServer => "mysqld",
         }
     }
 
@@ -57,6 +59,7 @@ impl Tool {
             Tool::Files | Tool::Unpack => "mariadb-backup",
             Tool::Server => "mariadb-server-core",
             Tool::MysqlDump | Tool::MysqlBinlog | Tool::MysqlClient => "mysql-client",
+            Tool::MysqlServer => "mysql-server",
         }
     }
 
@@ -119,6 +122,7 @@ impl Kit {
             (Dialect::Mysql, Tool::Dump) => Tool::MysqlDump,
             (Dialect::Mysql, Tool::Binlog) => Tool::MysqlBinlog,
             (Dialect::Mysql, Tool::Client) => Tool::MysqlClient,
+            (Dialect::Mysql, Tool::Server) => Tool::MysqlServer,
             _ => tool,
         }
     }

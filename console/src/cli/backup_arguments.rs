@@ -74,7 +74,7 @@ pub struct ArchiveSetArguments {
     /// Days that can be brought back
     #[arg(long, env = "SHARDLINE_KEEP_DAYS", value_name = "DAYS", default_value = "7")]
     pub keep_days: u32,
-    /// Copy the files of servers on that machine, with mariadb-backup, instead of dumping statements: faster to bring back
+    /// Copy the files of servers on that machine, by mariadb-backup or MySQL's clone, instead of dumping statements: faster to bring back
     #[arg(long, env = "SHARDLINE_FILES", value_parser = BoolishValueParser::new())]
     pub files: bool,
     /// Copy it there all the time, as s3://BUCKET/PREFIX

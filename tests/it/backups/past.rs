@@ -167,9 +167,7 @@ async fn the_archive_follows_a_shard_to_its_new_primary() -> Result<()> {
     client.query_drop("INSERT INTO d.t VALUES (3)").await?;
     archived(&source, &mut client, &after).await?;
     let archive = json(&source, &["backup", "archive", "show"]).await?;
-    let version = sql::value(&mut source.connect_shard("s1").await?, "SELECT VERSION()").await?;
-    let form = if version.contains("MariaDB") { "files" } else { "statements" };
-    ensure!(archive["dumps"]["s1"]["form"] == form, "{archive}");
+    ensure!(archive["dumps"]["s1"]["form"] == "files", "{archive}");
     let back = brought_back(&source, &after).await?;
     let mut client = back.connect().await?;
     let rows = sql::value(&mut client, "SELECT GROUP_CONCAT(id ORDER BY id) FROM d.t").await?;
