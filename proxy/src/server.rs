@@ -151,6 +151,7 @@ impl ProxyConfig {
             self_checks: SelfChecks::default(),
             wire,
             peer,
+            merging: crate::merge::Room::new(limits.merge_bytes_max),
             computing: tokio::sync::Semaphore::new((limits.backend_connections_max / 2).max(1)),
             schema_changes: SchemaChanges::new(),
         });

@@ -7,14 +7,21 @@ mod within;
 
 pub(crate) use self::{
     derived::Aggregates,
-    names::{column_parts, find_table, is_built_in, is_system_schema, same_name},
+    names::{
+        column_index, column_parts, find_table, is_built_in, is_system_schema, primary_key,
+        same_name,
+    },
     within::{only_item, selected},
 };
 use crate::{
+    called::Called,
     conjunct::Conjuncts,
     parse::{NotUnderstood, Pieces, piece_of},
+    places,
+    planner::functions,
+    word::Marks,
 };
-use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind, UniqueKey};
+use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind};
 use sqlparser::ast::{
     Expr, FromTable, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select, SetExpr,
     Statement, TableFactor, TableObject, TableWithJoins, Visit, Visitor,
@@ -91,6 +98,9 @@ pub(crate) struct Facts {
     pub(crate) has_set_operation: bool,
     /// A name was given without a database, and the session has none.
     pub(crate) lacks_database: bool,
+    /// Some table has FOR SYSTEM_TIME behind it.
+    pub(crate) reads_past: bool,
+    pub(crate) called: Option<Box<Called>>,
 }
 
 impl Facts {
@@ -175,16 +185,6 @@ impl Facts {
     }
 }
 
-/// The index of a column, names compared without regard to case.
-pub(crate) fn column_index(table: &Table, name: &str) -> Option<usize> {
-    table.columns.iter().position(|column| same_name(&column.name, name))
-}
-
-/// A table's primary key.
-pub(crate) fn primary_key(table: &Table) -> Option<&UniqueKey> {
-    table.unique_keys.first().filter(|key| key.name == "PRIMARY")
-}
-
 /// Collects the facts of a parsed statement.
 pub(crate) fn bind(
     statement: &Statement,
@@ -205,6 +205,16 @@ pub(crate) fn bind(
     match statement.visit(&mut binder) {
         ControlFlow::Continue(()) => {
             let mut facts = binder.facts;
+            facts.called = Called::of(pieces, catalog, database);
+            facts.reads_past =
+                pieces.has_marked(Marks::SKIPPED) && places::reads_past(pieces, 0..pieces.len());
+            if facts.reads_past && !names::is_past_of_tables(pieces, &facts) {
+                return unsupported("FOR SYSTEM_TIME of a view or a derived table");
+            }
+            // Rows that a condition outside leaves out have been counted inside.
+            if facts.selects > 1 && functions::numbers_rows(pieces) {
+                return unsupported("a subquery beside ROWNUM()");
+            }
             within::learn(statement, &mut facts, pieces);
             Ok(facts)
         }

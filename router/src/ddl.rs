@@ -33,11 +33,11 @@ pub(crate) fn recognise(
     if let Some(filled) = filled::recognise(tokens, database)? {
         check_databases(&filled.kind)?;
         if let DdlKind::CreateTableAs { query, .. } = &filled.kind {
-            refuse_sequences(tokens, query.start)?;
+            refuse_calls(tokens, query.start)?;
         }
         return Ok(Plan::Ddl(filled));
     }
-    refuse_sequences(tokens, tokens.sql.len())?;
+    refuse_calls(tokens, tokens.sql.len())?;
     let mut cursor = Cursor::new(tokens);
     let mut cuts = Vec::new();
     let kind = kind(&mut cursor, database, catalog, &mut cuts)?;
@@ -45,13 +45,29 @@ pub(crate) fn recognise(
     Ok(Plan::Ddl(Ddl { kind, sql: without(tokens.sql, &cuts) }))
 }
 
-/// A column's default, or a view, would take the numbers of the server that has the row. Of what stands before a byte.
-fn refuse_sequences(tokens: &Tokens<'_>, end: usize) -> Result<(), Refusal> {
+/// A column's default, or a view, would take the numbers of the server that has the row, or tell of a proxy's session there.
+/// Of what stands before a byte.
+fn refuse_calls(tokens: &Tokens<'_>, end: usize) -> Result<(), Refusal> {
     let takes = |at: usize| {
         (tokens.is_keyword(at, "NEXTVAL") && tokens.kind(at + 1) == Some(TokenKind::LeftParen))
             || (tokens.is_keyword(at, "NEXT") && tokens.is_keyword(at + 1, "VALUE"))
     };
     let definition = tokens.iter().take_while(|token| token.span.range().start < end).count();
+    let is_default = |at: usize| {
+        tokens.is_keyword(at, "DEFAULT") && !(0..at).any(|at| tokens.is_keyword(at, "VIEW"))
+    };
+    let of_session = |at: usize| {
+        let is_call = tokens.kind(at + 1) == Some(TokenKind::LeftParen)
+            && tokens.kind(at + 2) == Some(TokenKind::RightParen);
+        tokens.is_keyword(at, "CURRENT_USER")
+            || (is_call && crate::planner::functions::is_of_session(tokens.text(at)))
+    };
+    if (0..definition).skip_while(|at| !is_default(*at)).any(of_session) {
+        return Err(Refusal::not_supported(
+            "a column's default asks for the user or the connection, and servers know the proxy's alone",
+            "write USER() or its kin into the INSERT",
+        ));
+    }
     if !(0..definition).any(takes) {
         return Ok(());
     }
@@ -90,7 +106,7 @@ fn kind(
     if let Some(kind) = of_database(cursor, database)? {
         return Ok(kind);
     }
-    if let Some(kind) = view::recognise(cursor, database)? {
+    if let Some(kind) = view::recognise(cursor, database, catalog)? {
         return Ok(kind);
     }
     if cursor.accept("CREATE SEQUENCE") {

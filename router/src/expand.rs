@@ -12,13 +12,13 @@ mod references;
 mod tests;
 
 pub use definition::of_create;
-pub(crate) use references::references;
+pub(crate) use references::{references, references_by_words};
 
 use crate::{
     lexer::{SqlMode, TokenKind},
     parse::{self, Pieces},
     plan::Refusal,
-    planner::shape,
+    planner::{select, shape},
     splice::{Edit, Splicer},
     template::alias,
 };
@@ -28,7 +28,7 @@ use shardline_model::{
     catalog::{Catalog, Table},
     predicate::quote_identifier,
 };
-use sqlparser::ast::{SelectItem, SetExpr, Statement};
+use sqlparser::ast::Statement;
 use std::{ops::Range, sync::Arc};
 
 /// Most views inside of each other.
@@ -72,32 +72,37 @@ fn written_out(
     if depth > 0 {
         refuse_hidden(&pieces, reading.catalog)?;
     }
-    let parsed = match parse::parse(&pieces) {
-        Ok(parsed) => parsed,
-        // Most definitions name tables alone.
-        Err(_) if depth > 0 && views_named(&pieces, reading.catalog).next().is_none() => {
-            return Ok(None);
+    let parsed = match (0..pieces.len()).find_map(|index| parse::json_table(&pieces, index)) {
+        Some(_) => Err(parse::NotUnderstood { reason: "the statement has JSON_TABLE".into() }),
+        None => parse::parse(&pieces).map(|parsed| parsed.statement),
+    };
+    let found = match parsed.as_deref() {
+        Ok(statement) => {
+            if let Some(target) = Target::of(statement, reading) {
+                let select = select_of(&target.view, reading, depth)?;
+                let changed = change::written(&pieces, statement, &target, &select, reading);
+                return changed.unwrap_or_else(|| Err(refuse_change(&pieces, &target))).map(Some);
+            }
+            references(statement, &pieces, reading.database, reading.catalog)
         }
         Err(error) => {
-            return Err(Refusal::not_supported(
-                format!("{}, and it names a view", error.reason),
-                "write it with simpler syntax, or name the view's tables",
-            ));
+            let is_query = !pieces.is_any_word(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"]);
+            let found = references_by_words(&pieces, reading.database, reading.catalog);
+            found.filter(|_| is_query).ok_or_else(|| {
+                Refusal::not_supported(
+                    format!("{}, and it names a view", error.reason),
+                    "write it with simpler syntax, or name the view's tables",
+                )
+            })?
         }
     };
-    let statement = parsed.statement.as_ref();
-    if let Some(target) = Target::of(statement, reading) {
-        let select = select_of(&target.view, reading, depth)?;
-        let changed = change::written(&pieces, statement, &target, &select, reading);
-        return changed.unwrap_or_else(|| Err(refuse_change(&pieces, &target))).map(Some);
-    }
-    let found = references(statement, &pieces, reading.database, reading.catalog);
     if found.is_empty() {
         return Ok(None);
     }
     let selects = found.iter().map(|reference| select_of(&reference.view, reading, depth));
     let selects = selects.collect::<Result<Vec<_>, _>>()?;
-    let merged = merge::merged(&pieces, statement, &found, &selects, reading);
+    let statement = parsed.as_deref().ok();
+    let merged = statement.and_then(|tree| merge::merged(&pieces, tree, &found, &selects, reading));
     let text = merged.unwrap_or_else(|| derived(&pieces, statement, &found, &selects));
     if text.len() > BYTES_MAX.max(sql.len().saturating_mul(2)) {
         Err(too_large())
@@ -177,7 +182,7 @@ fn refuse_change(pieces: &Pieces<'_>, target: &Target) -> Refusal {
 /// Each view as a derived table under its name.
 fn derived(
     pieces: &Pieces<'_>,
-    statement: &Statement,
+    statement: Option<&Statement>,
     found: &[Reference],
     selects: &[Vec<u8>],
 ) -> Vec<u8> {
@@ -201,19 +206,15 @@ fn derived(
 }
 
 /// Select items without an alias are called by their text, which changes with the views in it.
-fn nameless(pieces: &Pieces<'_>, statement: &Statement, found: &[Reference]) -> Vec<Edit> {
-    let Statement::Query(query) = statement else { return Vec::new() };
-    let (SetExpr::Select(select), Some(shape)) = (query.body.as_ref(), shape::of(pieces)) else {
-        return Vec::new();
+fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>, found: &[Reference]) -> Vec<Edit> {
+    let changed = |range: &&Range<usize>| found.iter().any(|one| range.contains(&one.name.start));
+    let items = match statement {
+        Some(Statement::Query(query)) => {
+            select::nameless(pieces, query, shape::of(pieces).as_ref())
+        }
+        Some(_) | None => shape::unnamed(pieces),
     };
-    if shape.items.len() != select.projection.len() {
-        return Vec::new();
-    }
-    let changed = |range: &Range<usize>| found.iter().any(|one| range.contains(&one.name.start));
-    let items = shape.items.iter().zip(&select.projection);
-    let items =
-        items.filter(|(range, item)| matches!(item, SelectItem::UnnamedExpr(_)) && changed(range));
-    items.map(|(range, _)| alias(pieces, range)).collect()
+    items.iter().filter(changed).map(|range| alias(pieces, range)).collect()
 }
 
 /// Columns named `database.view.column` lose the database: a derived table is in none.

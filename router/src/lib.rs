@@ -2,6 +2,7 @@
 
 mod bind;
 pub mod cache;
+pub mod called;
 pub mod clause;
 mod conjunct;
 mod cursor;
@@ -16,6 +17,7 @@ pub mod lexer;
 pub mod load;
 mod parse;
 mod pieces;
+mod places;
 pub mod plan;
 mod planner;
 pub mod procedure;

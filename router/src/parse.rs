@@ -4,7 +4,7 @@
 //! What sqlparser would misread is replaced or taken out before it sees it; what cannot
 //! be made right is "not understood".
 
-use crate::{dialect::ServerDialect, lexer::TokenKind, word::Marks};
+use crate::{dialect::ServerDialect, lexer::TokenKind, places, planner::sequence, word::Marks};
 use sqlparser::{
     ast::Statement,
     keywords::Keyword,
@@ -133,7 +133,10 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
         let mut push = |token| {
             tokens.push(TokenWithSpan::new(token, TreeSpan::new(location, location)));
         };
-        if lists.joins(pieces, index) {
+        if let Some((others, end)) = stand_in(pieces, index) {
+            others.into_iter().for_each(push);
+            index = end - 1;
+        } else if lists.joins(pieces, index) {
             push(Token::make_keyword("CROSS"));
             push(Token::make_keyword("JOIN"));
         } else {
@@ -142,7 +145,62 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
         }
         index += 1;
     }
+    if pieces.is_word(0, "DELETE") {
+        returning_first(pieces, &mut tokens);
+    }
     Ok(tokens)
+}
+
+/// What sqlparser sees in the place of something that it does not know, and where that ends.
+fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
+    // A value that is not known, as that of a variable.
+    let unknown = || Token::make_word("@", Some('`'));
+    let piece = pieces.get(index)?;
+    if piece.marks.any(Marks::CALL) {
+        return Some((vec![unknown()], sequence::Call::at(pieces, index)?.pieces.end));
+    }
+    if piece.kind == TokenKind::LeftBrace {
+        // `{d '2026-01-31'}`
+        let is_value =
+            pieces.is(index + 2, TokenKind::String) && pieces.is(index + 3, TokenKind::RightBrace);
+        return is_value.then(|| (vec![unknown()], index + 4));
+    }
+    if !piece.marks.any(Marks::RENAMED) {
+        return None;
+    }
+    if pieces.is_any_word(index, SIDES) && pieces.is_word(index + 1, "FROM") {
+        return Some((vec![word(pieces, index)?, unknown()], index + 1));
+    }
+    // A derived table of which nothing is known.
+    let end = json_table(pieces, index)?;
+    let [select, null] = ["SELECT", "NULL"].map(Token::make_keyword);
+    let hides_tables = (index..end).any(|at| pieces.is_any_word(at, &["SELECT", "TABLE"]));
+    (!hides_tables).then(|| (vec![Token::LParen, select, null, Token::RParen], end))
+}
+
+/// Where a JSON_TABLE(..) ends that begins there. The tree does not have the columns that it names.
+pub(crate) fn json_table(pieces: &Pieces<'_>, index: usize) -> Option<usize> {
+    let begins = pieces.is_word(index, "JSON_TABLE") && pieces.is(index + 1, TokenKind::LeftParen);
+    begins.then(|| pieces.behind_parenthesis(index + 1).min(pieces.len()))
+}
+
+/// sqlparser wants the RETURNING of a DELETE before ORDER BY and LIMIT.
+fn returning_first(pieces: &Pieces<'_>, tokens: &mut [TokenWithSpan]) {
+    let (mut depth, mut order) = (0, None);
+    for place in 0..tokens.len() {
+        let at = piece_of(&tokens[place].span).unwrap_or_default();
+        depth += i32::from(tokens[place].token == Token::LParen)
+            - i32::from(tokens[place].token == Token::RParen);
+        match order {
+            None if depth == 0 && pieces.is_any_word(at, &["ORDER", "LIMIT"]) => {
+                order = Some(place)
+            }
+            Some(order) if depth == 0 && pieces.is_word(at, "RETURNING") => {
+                return tokens[order..].rotate_left(place - order);
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Finds commas that join tables where sqlparser expects none: `UPDATE a, b` and
@@ -248,9 +306,12 @@ const COMPOUND_UNITS: &[&str] = &[
     "SECOND_MICROSECOND",
 ];
 
+/// Where TRIM() cuts.
+const SIDES: &[&str] = &["BOTH", "LEADING", "TRAILING"];
+
 /// Words that sqlparser must see as others.
 pub(crate) const RENAMED_WORDS: &[&[&str]] =
-    &[&["MOD", "DISTINCTROW"], COMPOUND_UNITS, NOT_KEYWORDS];
+    &[&["MOD", "DISTINCTROW"], COMPOUND_UNITS, NOT_KEYWORDS, SIDES];
 
 fn tree_token(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
     let piece = pieces.get(index)?;
@@ -386,7 +447,7 @@ const MODIFIERS: &[&str] = &[
 pub(crate) const SKIPPED_WORDS: &[&[&str]] =
     &[MODIFIERS, &["LOCK", "FOR", "CHARACTER", "CHARSET", "INTO"]];
 
-/// How many pieces from `index` sqlparser must not see: modifiers, locking clauses, INTO.
+/// How many pieces from `index` sqlparser must not see: modifiers, locking clauses, FOR SYSTEM_TIME, INTO.
 fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     if pieces.is(index, TokenKind::Dot) && is_all_of_deleted(pieces, index) {
         return 2;
@@ -404,6 +465,9 @@ fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     let locks = locking_clause(pieces, index);
     if locks > 0 {
         return locks;
+    }
+    if let Some(end) = places::behind_system_time(pieces, index) {
+        return end - index;
     }
     // CAST(x AS CHAR(5) CHARACTER SET utf8mb4)
     if index > 0

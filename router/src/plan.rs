@@ -11,7 +11,7 @@ mod write;
 pub use account::{AccountOptions, AccountStatement, Login, LoginMethod, Password, RoleChoice};
 pub use compute::{
     Among, Apart, Carried, Compute, DERIVED_TABLE, Fetch, FetchColumn, First, Groups, Portion,
-    Sought, Source, Whole,
+    Sought, Source, StandIn, Whole,
 };
 pub use rehearsal::{FilledIds, KeyColumn, Lookup, Outcome, Rehearsal};
 pub use session::{

@@ -17,6 +17,8 @@ mod part;
 pub(crate) mod rehearse;
 pub(crate) mod scatter;
 pub(crate) mod select;
+pub(crate) mod sequence;
+pub(crate) mod session_call;
 pub(crate) mod shape;
 pub(crate) mod strangers;
 #[cfg(test)]
@@ -26,9 +28,11 @@ pub(crate) mod untold;
 
 use crate::{
     bind::{self, Facts},
+    called::Called,
     expand,
     lexer::{TokenKind, Tokens},
     parse::{self, NotUnderstood, Pieces},
+    places,
     plan::{InsertId, Refusal, Target, Traits},
     planner::holds::Holds,
     template::{Fixed, Form, Template},
@@ -57,26 +61,29 @@ pub(crate) fn plan(
 ) -> Result<Template, Refusal> {
     let pieces = Pieces::from_tokens(tokens);
     let context = Context { pieces: &pieces, view, catalog };
-    let calls = functions::session_calls(&pieces);
+    let calls = session_call::all(&pieces, catalog, view.database);
     functions::check(&pieces)?;
-    let form = match named_lock::call(&pieces) {
-        Some(call) => named_lock::plan(&context, call)?,
-        // The shard that has the sequence runs it, if that has all of its tables.
-        None if functions::takes_numbers(&pieces) => untold::plan(&context, &of_a_sequence())?,
+    if let Some(called) = context.called() {
+        called.home(catalog)?;
+    }
+    let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));
+    let form = match of_locks.transpose()?.flatten() {
+        Some(form) => form,
         None => context.form()?,
     };
     let holds = Holds::of(&context, &form);
     Ok(Template::new(form, calls, &pieces, holds))
 }
 
-fn of_a_sequence() -> NotUnderstood {
-    NotUnderstood { reason: "a number is taken from a sequence, which one shard has".into() }
-}
-
 impl Context<'_> {
     /// Whether transactions over several shards may be under way, which reads may have to mind.
     pub(crate) fn has_guards(&self) -> bool {
         !self.catalog.guards.is_empty()
+    }
+
+    /// What it reaches by calls.
+    pub(crate) fn called(&self) -> Option<Box<Called>> {
+        Called::of(self.pieces, self.catalog, self.view.database)
     }
 
     fn form(&self) -> Result<Form, Refusal> {
@@ -101,6 +108,7 @@ impl Context<'_> {
             }));
         }
         if pieces.is_word(0, "LOAD") {
+            self.check_loaded()?;
             return load::plan(self);
         }
         if pieces.is_word(0, "DO") {
@@ -111,6 +119,27 @@ impl Context<'_> {
             format!("statement {verb} is not supported"),
             "SELECT, INSERT, REPLACE, UPDATE, DELETE, SHOW, SET and schema changes are",
         ))
+    }
+
+    /// Each shard computes the SET of LOAD DATA for its own lines.
+    fn check_loaded(&self) -> Result<(), Refusal> {
+        if self.catalog.shards.len() == 1 {
+            return Ok(());
+        }
+        Called::on_several(self.called().as_deref())?;
+        // But for the one that is loaded.
+        let names = places::tables(self.pieces).into_iter();
+        let read = names.filter(|name| !self.pieces.is_word(name.start - 1, "TABLE"));
+        let read = read.filter_map(|name| places::named(self.pieces, &name, self.view.database));
+        let mut read =
+            read.filter_map(|(database, name)| bind::find_table(self.catalog, &database, &name));
+        match read.find(|table| table.is_view() || !matches!(table.kind, TableKind::Broadcast)) {
+            Some(table) => Err(Refusal::not_supported(
+                format!("LOAD DATA reads '{}', of which not every shard has all rows", table.name),
+                "load the file first, then UPDATE",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Parses and binds.

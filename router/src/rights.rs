@@ -166,6 +166,14 @@ impl Asked<'_> {
         if (0..pieces.len()).any(|index| self.tells_of_others(&pieces, index)) {
             self.everywhere(Privileges::PROCESS);
         }
+        if let Some(called) = context.called() {
+            for (database, table) in &called.uses.tables {
+                self.table(database, table, Privileges::SELECT);
+            }
+            for sequence in &called.sequences {
+                self.table(&sequence.database, &sequence.name, Privileges::INSERT);
+            }
+        }
         if pieces.is_any_word(0, &["INSERT", "REPLACE"]) {
             self.of_insert(&context);
         } else if pieces.is_word(0, "LOAD") {

@@ -3,6 +3,7 @@
 
 use crate::{
     bind::Facts,
+    called::Called,
     conjunct::{Bound, KeySlot, Predicate, ValueRef},
     lexer::{LiteralSpan, SqlMode},
 };
@@ -283,23 +284,43 @@ impl Route {
         let mut route = Self::default();
         for (instance, bound) in facts.instances.iter().enumerate() {
             let Some(table) = &bound.table else { continue };
-            match &table.kind {
-                TableKind::Sharded(sharding) => {
-                    let pins = Pins::of_shard_key(facts, instance, table, sharding);
-                    let this = TableRoute { group: sharding.group, pins };
-                    if !route.tables.contains(&this) {
-                        route.tables.push(this);
-                    }
-                }
-                TableKind::Single { shard } => {
-                    if !route.homes.contains(shard) {
-                        route.homes.push(*shard);
-                    }
-                }
-                TableKind::Broadcast => route.broadcast = true,
-            }
+            route.add(table, |sharding| Pins::of_shard_key(facts, instance, table, sharding));
         }
+        route.add_called(facts.called.as_deref());
         route
+    }
+
+    /// What calls reach matters too.
+    pub(crate) fn add_called(&mut self, called: Option<&Called>) {
+        for table in called.iter().flat_map(|called| called.tables.iter().chain(&called.sequences))
+        {
+            self.add_whole(table);
+        }
+    }
+
+    /// Any row of a table may matter.
+    pub(crate) fn add_whole(&mut self, table: &Table) {
+        self.add(table, |_| {
+            let key_types: SmallVec<_> = table.key_types().unwrap_or_default().into();
+            Pins { keys: key_types.iter().map(|_| Vec::new()).collect(), key_types }
+        });
+    }
+
+    fn add(&mut self, table: &Table, pins: impl FnOnce(&Sharding) -> Pins) {
+        match &table.kind {
+            TableKind::Sharded(sharding) => {
+                let this = TableRoute { group: sharding.group, pins: pins(sharding) };
+                if !self.tables.contains(&this) {
+                    self.tables.push(this);
+                }
+            }
+            TableKind::Single { shard } => {
+                if !self.homes.contains(shard) {
+                    self.homes.push(*shard);
+                }
+            }
+            TableKind::Broadcast => self.broadcast = true,
+        }
     }
 
     /// Where the statement can run.

@@ -240,6 +240,11 @@ impl Touching {
                 pins: choice.pins(instance, table),
             });
         }
+        let called = choice.facts.called.iter().filter(|_| choice.change == Change::Lock);
+        for table in called.flat_map(|called| &called.tables) {
+            databases.add(table);
+            chosen.push(Chosen { space: space_of(table), home: Home::of(table), pins: None });
+        }
         let rows = Rows::Chosen(chosen);
         Self { databases: databases.into(), written: written.into(), rows }
     }

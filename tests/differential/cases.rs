@@ -35,6 +35,9 @@ const FILES: &[(&str, &str)] = &[
     ("nested", include_str!("cases/nested.sql")),
     ("temporary", include_str!("cases/temporary.sql")),
     ("functions", include_str!("cases/functions.sql")),
+    ("calls", include_str!("cases/calls.sql")),
+    ("searches", include_str!("cases/searches.sql")),
+    ("corners", include_str!("cases/corners.sql")),
     ("procedures", include_str!("cases/procedures.sql")),
     ("triggers", include_str!("cases/triggers.sql")),
     ("charsets", include_str!("cases/charsets.sql")),
@@ -60,9 +63,10 @@ enum Side {
     Plain,
 }
 
-/// Runs all files, as text and, where it can be, prepared.
+/// Runs all files, as text and, where it can be, prepared; or those of `SHARDLINE_CASES`, or `SHARDLINE_CASE_FILE`.
 pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     let mut seen = Seen::default();
+    let own = std::env::var_os("SHARDLINE_CASE_FILE").map(std::fs::read_to_string).transpose()?;
     let chosen = std::env::var("SHARDLINE_CASES").unwrap_or_default();
     let names = chosen.split(',').filter(|name| !name.is_empty());
     let mut files: Vec<_> =
@@ -70,7 +74,8 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     if files.is_empty() {
         files = FILES.iter().collect();
     }
-    for (name, text) in files {
+    let own = own.as_deref().map(|text| ("own", text));
+    for (name, text) in own.as_ref().map_or(files, |own| vec![own]) {
         let mut pair = bench.pair().await?;
         let (mut mode, mut sql, mut loosely) = (Mode::default(), String::new(), false);
         let mut origins = true;

@@ -69,7 +69,9 @@ fn columns(statement: &Statement, a: &[Shape], b: &[Shape]) -> Option<String> {
     }
     let alike = |a: &Shape, b: &Shape| {
         // By its plan a server shows a key of totals as a column or as an expression.
-        let is_open = !statement.origins && a.is_expression();
+        let is_open = !statement.origins
+            && a.is_expression()
+            && String::from_utf8_lossy(&statement.sql).contains("ROLLUP");
         let b = &Shape { origin: if is_open { &a.origin } else { &b.origin }.clone(), ..b.clone() };
         a == b || (!statement.strict && loosened(statement, a) == loosened(statement, b))
     };

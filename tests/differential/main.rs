@@ -70,6 +70,9 @@ async fn generated(shards: usize) -> Result<()> {
     }
     // Hand-written cases name shards.
     let mut seen = if shards > 1 { cases::run(&bench).await? } else { pair::Seen::default() };
+    if count == 0 {
+        return judge("cases", &seen);
+    }
     seen.add(reads::run(&bench, seed, count, &tables).await?);
     seen.add(writes::run(&bench, seed, count / 3, &tables).await?);
     seen.add(ids::run(&bench, seed, count / 10).await?);

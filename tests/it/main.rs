@@ -6,6 +6,7 @@ mod api;
 mod backend_pool;
 mod backups;
 mod binlog;
+mod calls;
 mod characters;
 mod compute;
 mod configuration;

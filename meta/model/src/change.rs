@@ -433,9 +433,10 @@ impl Change {
             | Change::SetReplicas { .. }
             | Change::SetFailoverPolicy(_)
             | Change::NoteSupervision { .. }
-            | Change::PutRecord { .. }
-            | Change::DropRecord { .. }
             | Change::RestartSequence { .. } => false,
+            Change::PutRecord { kind, .. } | Change::DropRecord { kind, .. } => {
+                kind == crate::function::KIND
+            }
             Change::SetCluster { .. }
             | Change::AddShard { .. }
             | Change::JoinShard { .. }

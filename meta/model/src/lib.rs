@@ -16,6 +16,7 @@ pub mod change;
 mod collation;
 pub mod column_type;
 pub mod declared;
+pub mod function;
 pub mod global_index;
 pub mod guard;
 pub mod hash;

@@ -214,7 +214,8 @@ impl Session {
         };
         let bytes_max = self.shared.config.limits.merge_bytes_max;
         let limits = MergeLimits { rows_max: ROWS_MAX, bytes_max };
-        let mut merger = Merger::new(&plan.merge, format, sources.all.len(), limits);
+        let mut merger = Merger::new(&plan.merge, format, sources.all.len(), limits)
+            .within(&self.shared.merging);
         for index in 0..sources.all.len() {
             let columns = self.read_head(sources, index).await?;
             merger.columns(index, &columns).map_err(merge_error)?;
@@ -527,8 +528,10 @@ pub(super) async fn drain(
 }
 
 fn merge_error(error: MergeError) -> Failure {
-    let too_large =
-        matches!(error, MergeError::TooManyRows { .. } | MergeError::TooManyBytes { .. });
+    let too_large = matches!(
+        error,
+        MergeError::TooManyRows { .. } | MergeError::TooManyBytes { .. } | MergeError::NoRoom
+    );
     if too_large {
         let text = format!(
             "{error}. Hint: narrow the statement by WHERE or LIMIT, or raise limits.merge_bytes_max"

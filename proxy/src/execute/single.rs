@@ -328,7 +328,10 @@ impl Session {
     ) -> Result<(), Failure> {
         let failed = forwarded.end.kind == EndKind::Err;
         let deadlocked = self.tell(&mut connection, run, forwarded).await?;
-        if run.traits.assigns_variables && !failed {
+        if run.traits.assigns_variables && failed {
+            connection
+                .note_applied(self.unsure_of_variables(self.state.clone(), run.outgoing.sql()));
+        } else if run.traits.assigns_variables {
             Box::pin(self.read_back_variables(&mut connection, run.outgoing.sql())).await?;
         }
         match self.leave(connection, run.access(), failed).await {

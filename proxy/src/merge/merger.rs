@@ -96,6 +96,13 @@ impl Merger {
         }
     }
 
+    /// The same within what all merges may keep together.
+    #[must_use]
+    pub fn within(mut self, room: &super::Room) -> Self {
+        self.budget.share = room.share();
+        self
+    }
+
     /// The column definitions of a source; they come before its rows.
     ///
     /// # Errors

@@ -24,6 +24,8 @@ pub use layout::RowFormat;
 pub use merger::{Merger, Step, Wanted};
 
 use shardline_router::plan::ColumnRef;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// What a merge may keep in memory. Ordered and plain merges keep one row of each shard;
 /// grouping and DISTINCT keep what they have seen.
@@ -33,6 +35,26 @@ pub struct MergeLimits {
     pub rows_max: usize,
     /// Bytes at most.
     pub bytes_max: usize,
+}
+
+/// All merges together may keep as much as so many of the largest.
+const FULL_MERGES: usize = 4;
+/// A merge that keeps less takes no room.
+const PERMIT_BYTES: usize = 1 << 20;
+
+/// The memory of all merges of a process. Nobody waits for it: those that have a part would wait for each other.
+#[derive(Debug)]
+pub struct Room(Arc<Semaphore>);
+
+impl Room {
+    /// That of merges of which each may keep so many bytes.
+    pub fn new(bytes_max: usize) -> Self {
+        Room(Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES * FULL_MERGES)))
+    }
+
+    fn share(&self) -> Option<OwnedSemaphorePermit> {
+        self.0.clone().try_acquire_many_owned(0).ok()
+    }
 }
 
 /// Why rows cannot be merged.
@@ -50,6 +72,11 @@ pub enum MergeError {
         /// `MergeLimits::bytes_max`.
         limit: usize,
     },
+    /// Other statements have taken the [`Room`].
+    #[error(
+        "the statements that merge rows at this moment need more than {FULL_MERGES} times what one may have"
+    )]
+    NoRoom,
     /// A SUM has more than the 65 digits of a DECIMAL, or a COUNT more than 64 bits.
     #[error("the total of result column {column} is out of range")]
     OutOfRange {
@@ -109,16 +136,18 @@ pub enum MergeError {
 const SORTED_BYTES: usize = size_of::<(row::Row, key::Key)>();
 
 /// Counts what a merge keeps.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Budget {
     limits: MergeLimits,
     rows: usize,
     bytes: usize,
+    /// Its part of a [`Room`].
+    share: Option<OwnedSemaphorePermit>,
 }
 
 impl Budget {
     pub(crate) fn new(limits: MergeLimits) -> Self {
-        Budget { limits, rows: 0, bytes: 0 }
+        Budget { limits, rows: 0, bytes: 0, share: None }
     }
 
     /// One more row, group or key of `bytes`.
@@ -136,6 +165,32 @@ impl Budget {
         if self.bytes > self.limits.bytes_max {
             return Err(MergeError::TooManyBytes { limit: self.limits.bytes_max });
         }
+        while let Some(share) =
+            self.share.as_mut().filter(|share| share.num_permits() < self.bytes / PERMIT_BYTES)
+        {
+            let more = share.semaphore().clone().try_acquire_owned();
+            share.merge(more.map_err(|_| MergeError::NoRoom)?);
+        }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merges_share_their_room_and_give_it_back() {
+        let limits = MergeLimits { rows_max: 1, bytes_max: 8 << 20 };
+        let room = Room::new(limits.bytes_max);
+        let keeping = |bytes| {
+            let mut budget = Budget { share: room.share(), ..Budget::new(limits) };
+            budget.keep_bytes(bytes).map(|()| budget)
+        };
+        let mut full: Vec<_> = (0..FULL_MERGES).map(|_| keeping(8 << 20).unwrap()).collect();
+        assert_eq!(keeping(2 << 20).unwrap_err(), MergeError::NoRoom);
+        assert!(keeping(1_000).is_ok());
+        full.pop();
+        assert!(keeping(8 << 20).is_ok());
     }
 }

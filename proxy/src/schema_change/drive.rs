@@ -586,7 +586,7 @@ fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
 const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
 
 /// Whether every proxy acts by an epoch or a newer one.
-pub(super) async fn has_followed(shared: &Shared, since: Epoch) -> bool {
+pub(crate) async fn has_followed(shared: &Shared, since: Epoch) -> bool {
     let Ok(status) = shared.meta.cluster_status().await else { return false };
     let acknowledged =
         status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));

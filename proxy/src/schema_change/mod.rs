@@ -11,6 +11,7 @@ mod fill;
 mod drive;
 pub(crate) mod takeover;
 
+pub(crate) use drive::has_followed;
 pub(crate) use settings::of_state;
 pub(crate) use shards::without_counter;
 

@@ -8,7 +8,6 @@ use super::{
     failure::Failure,
     parameters,
     prepared::Prepared,
-    procedure::Stopped,
     statement::Statement,
 };
 use crate::error::SqlError;
@@ -113,10 +112,7 @@ impl Session {
     /// Runs a statement whose answer the client does not see; None where it was no OK packet.
     pub(super) async fn unseen(&mut self, sql: &[u8]) -> Result<Option<OkPacket>, Failure> {
         let held = self.held(sql, Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop).await;
-        let held = held.map_err(|stopped| match stopped {
-            Stopped::Raised(condition) => condition.error.into(),
-            Stopped::Ended(failure) => failure,
-        })?;
+        let held = held.map_err(Failure::from)?;
         let answer = held.packets.get(HEADER_LENGTH..).unwrap_or_default();
         Ok(OkPacket::decode(answer, self.client.capabilities).ok())
     }

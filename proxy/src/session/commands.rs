@@ -57,7 +57,9 @@ impl Session {
             Command::Query(sql) => self.text(sql, Position::Only).await,
             Command::StmtPrepare(sql) => {
                 self.registration.begin("Prepare", sql, now);
-                self.diagnostics.clear();
+                if !super::diagnostics::are_counted(sql) {
+                    self.diagnostics.clear();
+                }
                 self.prepare(sql).await
             }
             Command::StmtExecute { statement_id, payload } => {

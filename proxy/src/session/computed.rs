@@ -18,6 +18,7 @@ use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     plan::{Apart, Compute, First, Rehearsal, ShardSql, Single},
+    template::INSERT_ID_VARIABLE,
 };
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
@@ -62,7 +63,13 @@ impl Session {
         {
             self.values.found_rows = found;
         }
-        if has(SETS_INSERT_ID)
+        if has(INSERT_ID_VARIABLE.as_bytes()) {
+            let taken = format!("SELECT {INSERT_ID_VARIABLE}|0 LIMIT 1");
+            if let Some(id) = number(connection, taken.as_bytes()).await? {
+                self.values.last_insert_id = id;
+                connection.query_ok(format!("SET {INSERT_ID_VARIABLE} = NULL").as_bytes()).await?;
+            }
+        } else if has(SETS_INSERT_ID)
             && has_rows
             && let Some(id) = number(connection, b"SELECT LAST_INSERT_ID()").await?
         {

@@ -177,6 +177,12 @@ impl Diagnostics {
     }
 }
 
+/// Whether a statement asks how many the last one had, and reads no table: servers keep them then.
+pub(super) fn are_counted(sql: &[u8]) -> bool {
+    let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+    has(b"@@") && (has(b"warning_count") || has(b"error_count")) && !has(b"FROM")
+}
+
 /// Adds the figures of the info texts of several shards' OK packets (`Records: 2
 /// Duplicates: 0  Warnings: 0`); None when their words differ.
 pub(crate) fn add_infos(infos: &[Bytes]) -> Option<String> {

@@ -47,6 +47,7 @@ pub(crate) mod self_check;
 mod session_statement;
 mod set;
 mod set_for;
+mod set_values;
 mod settings;
 mod several;
 pub(crate) mod shared;
@@ -150,7 +151,7 @@ pub(crate) struct Session {
     settings: Settings,
     pub(crate) transaction: Transaction,
     pub(crate) branches: branches::Branches,
-    named_locks: named_lock::NamedLocks,
+    pub(crate) named_locks: named_lock::NamedLocks,
     temporary: temporary::Temporary,
     /// What LOCK TABLES has locked.
     table_lock: Option<locked::HeldLock>,

@@ -5,10 +5,7 @@ use super::{
     Position, Session,
     answer::Protocol,
     failure::Failure,
-    procedure::{
-        Stopped,
-        convert::{Cell, as_query},
-    },
+    procedure::convert::{Cell, as_query},
 };
 use crate::error::SqlError;
 use bytes::Bytes;
@@ -66,10 +63,7 @@ impl Session {
 
     async fn value_of_expression(&mut self, expression: &str) -> Result<Cell, Failure> {
         let sql = as_query(expression.as_bytes(), self.mode);
-        Box::pin(self.cell(&sql)).await.map_err(|stopped| match stopped {
-            Stopped::Raised(condition) => condition.error.into(),
-            Stopped::Ended(failure) => failure,
-        })
+        Box::pin(self.cell(&sql)).await.map_err(Failure::from)
     }
 
     /// `EXECUTE name USING ..`.

@@ -19,7 +19,7 @@ use shardline_model::id::ShardId;
 use shardline_router::{
     lexer::{Lexer, TokenKind},
     plan::{Single, Target},
-    template::written,
+    template::{signature, written},
 };
 use std::collections::BTreeSet;
 
@@ -38,13 +38,19 @@ const NAMES_MAX: usize = 32;
 
 impl NamedLocks {
     /// Whether there may be locks.
-    pub(super) fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.connection.is_some()
     }
 
     /// Whether locks were lost: the session cannot go on.
     pub(super) fn are_lost(&self) -> bool {
         self.lost
+    }
+
+    /// Keeps the connection of a statement that may have asked for any name; without one the locks are lost.
+    pub(crate) fn keep_unknown(&mut self, connection: Option<PooledConnection>) {
+        (self.lost, self.names) = (connection.is_none(), None);
+        self.connection = connection;
     }
 
     /// Gives all locks up.
@@ -80,25 +86,36 @@ impl Session {
             .into()
     }
 
+    /// Takes the connection that has the session's locks, wherever that is, or a new one for them.
+    pub(crate) async fn connection_of_locks(
+        &mut self,
+        home: ShardId,
+    ) -> Result<PooledConnection, Failure> {
+        if let Some(connection) = self.named_locks.connection.take() {
+            return Ok(connection);
+        }
+        self.named_locks.names = Some(BTreeSet::new());
+        let mut connection = self.connection_aside(home).await?;
+        // It may have the signature of the session that had it before.
+        let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values.connection_id));
+        if let Err(error) = connection.query_ok(sign.as_bytes()).await {
+            connection.poison();
+            return Err(
+                SqlError::shard_lost(&self.shard_name(home), &error.to_string(), false).into()
+            );
+        }
+        Ok(connection)
+    }
+
     /// Runs a statement with such functions.
     pub(super) async fn named_lock(
         &mut self,
         single: &Single,
         statement: &Statement<'_>,
     ) -> Result<(), Failure> {
-        let shard = match (single.target, &self.named_locks.connection) {
-            // Locks stay where they are until the session's end.
-            (_, Some(connection)) => connection.shard(),
-            (Target::Shard(shard), None) => shard,
-            (Target::Any, None) => return Err(SqlError::no_shards().into()),
-        };
-        let mut connection = match self.named_locks.connection.take() {
-            Some(connection) => connection,
-            None => {
-                self.named_locks.names = Some(BTreeSet::new());
-                self.connection_aside(shard).await?
-            }
-        };
+        let Target::Shard(home) = single.target else { return Err(SqlError::no_shards().into()) };
+        let mut connection = self.connection_of_locks(home).await?;
+        let shard = connection.shard();
         let may_release = self.note_names(statement);
         let run = single_run(single, shard, statement);
         let attempt = self.attempt_aside(&mut connection, &run).await;

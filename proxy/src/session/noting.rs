@@ -52,7 +52,9 @@ impl Session {
         };
         let spreads = self.transaction.is_spread()
             || one.is_some_and(|shard| self.transaction.spreads_to(shard));
-        let wanted = several || spreads || is_guarded(input.catalog, databases);
+        // Of one shard alone it may be unknown what is locked there, and that is the first one that is written.
+        let only_locks = !traits.writes && self.transaction.is_transactional();
+        let wanted = several || only_locks || spreads || is_guarded(input.catalog, databases);
         if !wanted && !self.transaction.is_transactional() {
             return None;
         }

@@ -40,6 +40,15 @@ impl From<SqlError> for Stopped {
     }
 }
 
+impl From<Stopped> for Failure {
+    fn from(stopped: Stopped) -> Self {
+        match stopped {
+            Stopped::Raised(condition) => condition.error.into(),
+            Stopped::Ended(failure) => failure,
+        }
+    }
+}
+
 impl Session {
     /// Runs a CALL and answers.
     pub(super) async fn call(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {

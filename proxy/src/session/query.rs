@@ -1,7 +1,7 @@
 //! Statements: planned on one snapshot of the catalog and handed to what runs them.
 
 use super::{
-    Position, Session,
+    Position, Session, diagnostics,
     failure::Failure,
     planned::{Noted, Planned, Unplanned},
     prepared::Known,
@@ -101,12 +101,15 @@ impl Session {
         known: Option<&mut Option<Known>>,
     ) -> Planned {
         let catalog = self.catalog_of(statement.sql);
+        self.values.warnings = self.diagnostics.count();
+        self.values.errors = self.diagnostics.last_error().is_some().into();
         let plan = self.plan(statement, known, &catalog);
         let about_last = matches!(
             &plan,
             Ok(Noted { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
         );
-        if !about_last {
+        let counts_last = self.values.warnings > 0 && diagnostics::are_counted(statement.sql);
+        if !about_last && !counts_last {
             self.diagnostics.clear();
         }
         if let Ok(Noted { plan, .. }) = &plan {

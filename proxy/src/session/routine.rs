@@ -1,9 +1,22 @@
 //! CREATE and DROP of functions and procedures: every shard has the cluster's.
 
-use super::{Session, failure::Failure, schema::quoted};
-use crate::error::SqlError;
-use shardline_model::id::ShardId;
-use shardline_router::plan::{Routine, RoutineStatement, TableName};
+use super::{Session, failure::Failure, schema::quoted, trigger};
+use crate::{error::SqlError, schema_change::has_followed};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{
+    function::Uses,
+    id::{Epoch, ShardId},
+};
+use shardline_router::{
+    called,
+    lexer::SqlMode,
+    plan::{Routine, RoutineStatement, TableName},
+};
+use std::time::{Duration, Instant};
+
+/// How long proxies may take to know of a function.
+const FOLLOW_MAX: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(5);
 
 fn full(name: &TableName) -> String {
     format!("{}.{}", quoted(&name.database), quoted(&name.table))
@@ -26,33 +39,117 @@ impl Session {
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
         drop(catalog);
         match statement {
-            RoutineStatement::Create { routine, name, if_not_exists, text } => {
+            RoutineStatement::Create { routine, name, if_not_exists, text, uses } => {
                 let text = sql.get(text.clone()).unwrap_or_default();
                 let create = [b"CREATE ".as_slice(), text].concat();
-                for (done, shard) in shards.iter().enumerate() {
-                    let Err(failure) = self.make_routine(*shard, *routine, name, &create).await
-                    else {
-                        continue;
-                    };
-                    // One that was there before must stay.
-                    let made = shards.iter().take(if *if_not_exists { 0 } else { done });
-                    for shard in made {
-                        let drop = format!("DROP {} IF EXISTS {}", routine.word(), full(name));
-                        // What failed first is what the client is told.
-                        let _ = self.on_shard(*shard, drop.as_bytes()).await;
-                    }
-                    return Err(failure);
+                let Some(uses) = uses.as_deref() else {
+                    return self
+                        .make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
+                        .await;
+                };
+                // One of that name may be there, and stay.
+                let before = self.catalog().function(&name.database, &name.table);
+                let mut both = uses.clone();
+                both.extend(before.clone().unwrap_or_default());
+                let since = self.note_function(name, Some(&both)).await?;
+                if let Err(refusal) = self.admit_function(name, &shards, since).await {
+                    self.note_function(name, before.as_ref()).await?;
+                    return Err(refusal.into());
                 }
+                self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists).await?;
+                self.note_function(name, Some(if *if_not_exists { &both } else { uses })).await?;
             }
             RoutineStatement::Drop { routine, name, if_exists } => {
-                let condition = if *if_exists { "IF EXISTS " } else { "" };
+                let forgotten = self.catalog().with_function(&name.database, &name.table, None);
                 for (number, shard) in shards.into_iter().enumerate() {
                     // Where it was begun it is ended.
-                    let condition = if number > 0 { "IF EXISTS " } else { condition };
+                    let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
                     let drop = format!("DROP {} {condition}{}", routine.word(), full(name));
                     self.on_shard(shard, drop.as_bytes()).await?;
                 }
+                if let Some(change) = forgotten.filter(|_| *routine == Routine::Function)
+                    && let Err(error) = self.shared.meta.propose(change).await
+                {
+                    // Somebody may be making it again. A record too many changes no answer.
+                    tracing::info!(%error, "the catalog keeps what a dropped function has used");
+                }
             }
+        }
+        Ok(())
+    }
+
+    /// Has the catalog say what a function uses; from which epoch on.
+    async fn note_function(
+        &self,
+        name: &TableName,
+        uses: Option<&Uses>,
+    ) -> Result<Epoch, SqlError> {
+        let deadline = Instant::now() + FOLLOW_MAX;
+        loop {
+            let change = self.catalog().with_function(&name.database, &name.table, uses.cloned());
+            let Some(change) = change else { return Ok(self.catalog().epoch) };
+            match self.shared.meta.propose(change).await {
+                Ok(applied) => return Ok(applied.epoch),
+                Err(ProposeError::Rejected(why))
+                    if why.kind == RejectionKind::Moved && Instant::now() < deadline =>
+                {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => {
+                    return Err(SqlError::metadata_unavailable(
+                        "CREATE FUNCTION",
+                        &error.to_string(),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// One that reads tables is made when all proxies plan by that, and no trigger would call it without a plan.
+    async fn admit_function(
+        &self,
+        name: &TableName,
+        shards: &[ShardId],
+        since: Epoch,
+    ) -> Result<(), SqlError> {
+        if !called::reads_tables(
+            format!("{}()", full(name)).as_bytes(),
+            SqlMode::default(),
+            None,
+            &self.catalog(),
+        ) {
+            return Ok(());
+        }
+        let deadline = Instant::now() + FOLLOW_MAX;
+        while !has_followed(&self.shared, since).await {
+            if Instant::now() >= deadline {
+                let what = "a statement that began before the function was declared is not over";
+                return Err(SqlError::not_supported(what, "send it again later"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        let shard = shards.first().ok_or_else(SqlError::no_shards)?;
+        trigger::check_calls(&self.shared, *shard).await
+    }
+
+    async fn make_everywhere(
+        &mut self,
+        shards: &[ShardId],
+        (routine, name): (Routine, &TableName),
+        create: &[u8],
+        may_be_there: bool,
+    ) -> Result<(), Failure> {
+        for (done, shard) in shards.iter().enumerate() {
+            let Err(failure) = self.make_routine(*shard, routine, name, create).await else {
+                continue;
+            };
+            // One that was there before must stay.
+            for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
+                let drop = format!("DROP {} IF EXISTS {}", routine.word(), full(name));
+                // What failed first is what the client is told.
+                let _ = self.on_shard(*shard, drop.as_bytes()).await;
+            }
+            return Err(failure);
         }
         Ok(())
     }

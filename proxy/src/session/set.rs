@@ -5,7 +5,6 @@ use super::{
     Session,
     diagnostics::Level,
     failure::{BackendFailure, Failure},
-    planned::Unplanned,
     schema::quoted,
     self_check::Share,
     settings::{ReadFrom, SELF_CHECK, Settings, boolean},
@@ -19,18 +18,11 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use shardline_model::catalog::Catalog;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    plan::{Assignment, Plan, Single, Target},
-    router::Scratch,
-    template::BindInput,
+    plan::Assignment,
 };
-use smallvec::SmallVec;
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 /// Variables that are set together as [`Names`].
 const CHARACTER_SETS: [&str; 4] = [
@@ -55,13 +47,11 @@ struct ServerPart {
     client: bool,
     /// `SET SESSION TRANSACTION`: statements of their own.
     transaction: Vec<String>,
-    /// Values that may name tables.
-    values: Vec<String>,
 }
 
 impl Session {
-    /// Makes the assignments of a SET.
-    pub(super) async fn set(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
+    /// Makes the assignments of a SET whose values any server can tell.
+    pub(super) async fn set_plain(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
         let mut server = ServerPart::default();
         let mut own = Vec::new();
         for assignment in assignments {
@@ -174,32 +164,7 @@ impl Session {
     }
 
     async fn set_on_server(&mut self, server: &ServerPart) -> Result<(), Failure> {
-        let began = Instant::now();
-        let (catalog, shard) = loop {
-            let catalog = self.catalog();
-            match self.shard_of_values(server, &catalog) {
-                Ok(shard) => break (catalog, shard),
-                Err(Unplanned::Held(holds)) => {
-                    drop(catalog);
-                    Box::pin(self.wait_for_cutover(&holds, began)).await?;
-                }
-                Err(Unplanned::Locked(locks)) => {
-                    drop(catalog);
-                    Box::pin(self.wait_for_unlock(&locks)).await?;
-                }
-                Err(Unplanned::Refused(error)) => return Err(error.into()),
-                Err(Unplanned::SnapshotTooOld) => {
-                    return Err(Box::pin(self.snapshot_too_old()).await);
-                }
-                Err(Unplanned::NeedsIds { .. }) => {
-                    return Err(SqlError::internal("a value of SET asked for numbers").into());
-                }
-            }
-        };
-        let shards = match shard {
-            Some(shard) => SmallVec::from_slice(&[shard]),
-            None => self.any_shards(&catalog),
-        };
+        let shards = self.any_shards(&self.catalog());
         let mut last = Err(SqlError::no_shards().into());
         for shard in shards {
             let mut connection = match self.connection(shard).await {
@@ -220,6 +185,7 @@ impl Session {
             }
             let (state, mode) = self.put_back(connection, set).await?;
             self.state = state;
+            self.take_over(&server.variables);
             if let Some(mode) = mode {
                 self.mode = SqlMode { server_version: self.mode.server_version, ..mode };
             }
@@ -238,53 +204,37 @@ impl Session {
         last
     }
 
-    /// Values with subqueries on tables need the one shard that has their rows.
-    fn shard_of_values(
-        &self,
-        server: &ServerPart,
-        catalog: &Arc<Catalog>,
-    ) -> Result<Option<shardline_model::id::ShardId>, Unplanned> {
-        let mut found = None;
-        for value in server.values.iter().filter(|value| has_from(value, self.mode)) {
-            let sql = format!("SELECT {value}");
-            let mut scratch = Scratch::new();
-            let template = self.template(sql.as_bytes(), catalog, &mut scratch);
-            let template = template.map_err(Unplanned::Refused)?;
-            let input = BindInput {
-                sql: sql.as_bytes(),
-                literals: scratch.literals(),
-                params: None,
-                session: &self.values,
-                catalog,
-                ids: None,
-            };
-            let target = match template.bind(&input) {
-                Ok(plan @ Plan::Single(Single { target, .. })) => {
-                    if self.may_meet_moves(&template) {
-                        self.check_moves(&template, &input, &plan)?;
-                    }
-                    target
+    /// Variables that were set on a server, and are about what the session does itself.
+    fn take_over(&mut self, names: &[String]) {
+        for name in names {
+            let value = self.state.variable(name).map(|value| value.as_str().trim_matches('\''));
+            match (name.as_str(), value) {
+                ("last_insert_id" | "identity", Some(id)) => {
+                    self.values.last_insert_id = id.parse().unwrap_or_default();
+                    self.state.set_variable_default(name);
                 }
-                _ => {
-                    return Err(Unplanned::Refused(SqlError::not_supported(
-                        "a value of SET reads rows of several shards",
-                        "read the value with SELECT first and set it as a literal",
-                    )));
+                ("auto_increment_increment" | "auto_increment_offset", Some("1"))
+                | ("insert_id" | "sql_auto_is_null", Some("0")) => {}
+                (
+                    "auto_increment_increment"
+                    | "auto_increment_offset"
+                    | "insert_id"
+                    | "sql_auto_is_null",
+                    _,
+                ) => {
+                    let text =
+                        format!("{name} does not apply to the ids of sharded and broadcast tables");
+                    self.diagnostics.push(Level::Warning, NOT_SUPPORTED, text);
                 }
-            };
-            match (target, found) {
-                (Target::Any, _) => {}
-                (Target::Shard(shard), None) => found = Some(shard),
-                (Target::Shard(shard), Some(other)) if shard == other => {}
-                (Target::Shard(_), Some(_)) => {
-                    return Err(Unplanned::Refused(SqlError::not_supported(
-                        "the values of SET read rows of several shards",
-                        "set them in statements of their own",
-                    )));
-                }
+                _ => {}
             }
         }
-        Ok(found)
+    }
+
+    /// What a connection has that had `state`, after a statement has failed which may have assigned variables.
+    pub(crate) fn unsure_of_variables(&self, state: SessionState, sql: &[u8]) -> SessionState {
+        ServerPart { user_variables: user_variables_of(sql, self.mode), ..ServerPart::default() }
+            .unsure(&state)
     }
 
     /// User variables that a statement has assigned, read back from its connection.
@@ -323,12 +273,10 @@ impl ServerPart {
     fn user_variable(&mut self, name: &str, value: &str) {
         self.list.push(format!("@{} = {value}", quoted(name)));
         self.user_variables.push(name.to_lowercase());
-        self.values.push(value.to_owned());
     }
 
     fn session_variable(&mut self, name: &str, value: &str) {
         self.list.push(format!("@@session.{name} = {value}"));
-        self.values.push(value.to_owned());
         if CHARACTER_SETS.contains(&name) {
             self.names = true;
             self.client |= name == CHARACTER_SETS[0];
@@ -417,6 +365,14 @@ impl ServerPart {
         let result =
             in_utf8(connection, &state, &format!("SELECT {}{ONE}", items.join(", "))).await?;
         let mode = self.keep(&variables, &result, &mut state)?;
+        if let Some(place) = variables.iter().position(|name| name == "timestamp") {
+            // A clock that runs again tells the time too, and must not be stopped by that on other connections.
+            let again =
+                in_utf8(connection, &state, &format!("SELECT @@session.timestamp{ONE}")).await?;
+            if result.rows.first().and_then(|row| row.get(place)) != Some(&first_value(&again)) {
+                state.set_variable_default("timestamp");
+            }
+        }
         Ok((state, mode))
     }
 
@@ -439,6 +395,10 @@ impl ServerPart {
                     SqlError::not_supported(error.to_string(), "leave ORACLE out of sql_mode")
                 })?;
                 mode = Some(parsed);
+            }
+            if name == "completion_type" && value.as_deref() != Some(b"NO_CHAIN") {
+                let what = "COMMIT and ROLLBACK do not go by completion_type";
+                return Err(SqlError::not_supported(what, "write AND CHAIN or RELEASE"));
             }
             let literal = system_variable_literal(column, value.as_deref());
             let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
@@ -517,13 +477,6 @@ impl From<SqlError> for BackendFailure {
     }
 }
 
-fn has_from(value: &str, mode: SqlMode) -> bool {
-    match Lexer::tokenize(value.as_bytes(), mode) {
-        Ok(tokens) => (0..tokens.tokens.len()).any(|index| tokens.is_keyword(index, "FROM")),
-        Err(_) => true,
-    }
-}
-
 /// The names of the user variables in a statement, in lower case, each once.
 fn user_variables_of(sql: &[u8], mode: SqlMode) -> Vec<String> {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return Vec::new() };
@@ -558,12 +511,5 @@ mod tests {
         let sql = b"SELECT @a := 1, @`B``c`, @'d', @@sql_mode, @A";
         let names = user_variables_of(sql, SqlMode::default());
         assert_eq!(names, ["a", "b`c", "d"]);
-    }
-
-    #[test]
-    fn only_values_that_read_tables_are_planned() {
-        assert!(!has_from("CONCAT(@@sql_mode, ',X')", SqlMode::default()));
-        assert!(has_from("(SELECT MAX(a) FROM t)", SqlMode::default()));
-        assert!(!has_from("' from '", SqlMode::default()));
     }
 }

@@ -52,6 +52,7 @@ pub(crate) struct Shared {
     /// Reads that bring rows to one server: each has a connection there while it waits for others,
     /// so they are fewer than a shard's connections.
     pub(crate) computing: tokio::sync::Semaphore,
+    pub(crate) merging: crate::merge::Room,
     /// Schema changes that are driven here.
     pub(crate) schema_changes: SchemaChanges,
 }

@@ -147,6 +147,17 @@ impl Session {
         let catalog = self.catalog();
         match self.temporary.home_of(sql) {
             Some(_) => self.temporary.over(catalog),
+            // A stored function may name one.
+            None if !self.temporary.tables.is_empty()
+                && shardline_router::called::reads_tables(
+                    sql,
+                    self.mode,
+                    self.state.database(),
+                    &catalog,
+                ) =>
+            {
+                self.temporary.over(catalog)
+            }
             None => catalog,
         }
     }

@@ -17,6 +17,8 @@ use shardline_model::{
     id::ShardId,
 };
 use shardline_router::{
+    called,
+    lexer::SqlMode,
     plan::{LockedTable, TableName, TriggerStatement},
     trigger::{guarded, plain},
 };
@@ -46,6 +48,7 @@ impl Session {
         match statement {
             TriggerStatement::Create { name, table, if_not_exists, event, body, .. } => {
                 check(&catalog, statement)?;
+                calls_no_reader(name, body, self.mode, &catalog)?;
                 drop(catalog);
                 let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
                 let (own, body) = (quoted(&name.table), guarded(body));
@@ -185,6 +188,45 @@ fn check(catalog: &Catalog, statement: &TriggerStatement) -> Result<(), SqlError
         ),
         (TableKind::Broadcast, None) | (TableKind::Single { .. }, _) => Ok(()),
     }
+}
+
+fn calls_no_reader(
+    name: &TableName,
+    body: &str,
+    mode: SqlMode,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    match called::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
+        true => Err(SqlError::not_supported(
+            format!(
+                "the trigger '{}' calls a function that reads tables, and would see those of one shard",
+                name.table
+            ),
+            "let a procedure do it, or the application",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Refuses where a trigger that is there calls a function that reads tables.
+pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), SqlError> {
+    let sql =
+        "SELECT trigger_schema, trigger_name, action_statement FROM information_schema.triggers";
+    let found = shared.distributed.control.query(shard, sql).await;
+    let found = found
+        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
+    found.rows.iter().try_for_each(|row| {
+        let [database, table, body] = [0, 1, 2].map(|index| {
+            let value = row.get(index).and_then(|value| value.as_deref());
+            String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
+        });
+        calls_no_reader(
+            &TableName { database, table },
+            &body,
+            SqlMode::default(),
+            &shared.meta.catalog(),
+        )
+    })
 }
 
 /// Refuses something, with the reason, where one of these tables has a trigger.

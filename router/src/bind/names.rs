@@ -1,10 +1,12 @@
 //! Names of tables, and what is known of them without the statement.
 
+use super::{Facts, Instance};
 use crate::{
     lexer::TokenKind,
     parse::{Pieces, piece_of},
+    places,
 };
-use shardline_model::catalog::{Catalog, Table};
+use shardline_model::catalog::{Catalog, Table, UniqueKey};
 use sqlparser::ast::{Expr, Ident};
 use std::sync::Arc;
 
@@ -54,4 +56,25 @@ pub(crate) fn column_parts<'e>(expr: &'e Expr, pieces: &Pieces<'_>) -> Option<Ve
         matches!(kind, Some(TokenKind::Word | TokenKind::QuotedIdentifier | TokenKind::Introducer))
     };
     idents.iter().all(is_name).then(|| idents.iter().map(|ident| ident.value.as_str()).collect())
+}
+
+/// The index of a column, names compared without regard to case.
+pub(crate) fn column_index(table: &Table, name: &str) -> Option<usize> {
+    table.columns.iter().position(|column| same_name(&column.name, name))
+}
+
+/// A table's primary key.
+pub(crate) fn primary_key(table: &Table) -> Option<&UniqueKey> {
+    table.unique_keys.first().filter(|key| key.name == "PRIMARY")
+}
+
+/// Whether each FOR SYSTEM_TIME follows the name of a table with rows of its own.
+pub(super) fn is_past_of_tables(pieces: &Pieces<'_>, facts: &Facts) -> bool {
+    let is_table =
+        |one: &&Instance| !one.is_hidden && one.table.as_ref().is_none_or(|table| !table.is_view());
+    let choices = || {
+        facts.instances.iter().filter(is_table).map(|one| places::choice(pieces, one.pieces.end))
+    };
+    let mut clauses = (0..pieces.len()).filter(|at| places::reads_past(pieces, *at..at + 1));
+    clauses.all(|at| choices().any(|choice| choice.contains(&at)))
 }

@@ -6,8 +6,11 @@ use crate::{
     lexer::TokenKind,
     parse::Pieces,
     plan::{DdlKind, Refusal, WhereThere},
-    splice::Splicer,
+    planner::shape,
+    splice::{Edit, Splicer},
+    template::alias,
 };
+use shardline_model::{catalog::Catalog, predicate::quote_identifier};
 
 /// Options that stand before the word VIEW: shards have their own.
 const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
@@ -16,6 +19,7 @@ const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
+    catalog: &Catalog,
 ) -> Result<Option<DdlKind>, Refusal> {
     if cursor.accept("DROP VIEW") {
         return dropped(cursor, database).map(Some);
@@ -49,11 +53,30 @@ pub(super) fn recognise(
     let start = at.tokens.get(at.index).map_or(0, |token| token.span.start);
     let pieces = Pieces::from_tokens(at.tokens);
     let first = pieces.iter().position(|piece| piece.span.start == start).unwrap_or_default();
-    let splicer = Splicer { pieces: &pieces, edits: Default::default(), params: None };
+    let edits = database.map(|database| qualified(&pieces, first, database, catalog));
+    let splicer =
+        Splicer { pieces: &pieces, edits: edits.unwrap_or_default().into(), params: None };
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
         Refusal::not_supported("the view's SELECT is not in UTF-8", "SET NAMES utf8mb4 first")
     })?;
     Ok(Some(DdlKind::CreateView { view, there, body }))
+}
+
+/// Stored functions with their database: the SELECT is read in others too.
+fn qualified(pieces: &Pieces<'_>, first: usize, database: &str, catalog: &Catalog) -> Vec<Edit> {
+    let calls = (first..pieces.len())
+        .filter(|at| pieces.is(at + 1, TokenKind::LeftParen) && !pieces.is(at - 1, TokenKind::Dot));
+    let edits = calls.filter_map(|at| {
+        let name = pieces.identifier(at)?;
+        catalog.function(database, &name)?;
+        let text = format!("{}.{}", quote_identifier(database), quote_identifier(&name));
+        Some(Edit { pieces: at..at + 1, text: text.into_bytes() })
+    });
+    let mut edits: Vec<Edit> = edits.collect();
+    let mut renamed = shape::unnamed(pieces);
+    renamed.retain(|item| edits.iter().any(|edit| item.contains(&edit.pieces.start)));
+    edits.extend(renamed.iter().map(|item| alias(pieces, item)));
+    edits
 }
 
 fn dropped(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<DdlKind, Refusal> {

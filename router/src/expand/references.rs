@@ -2,7 +2,9 @@
 
 use crate::{
     bind::find_table,
+    lexer::TokenKind,
     parse::{Pieces, piece_of},
+    places,
 };
 use shardline_model::catalog::{Catalog, Table};
 use sqlparser::ast::{ObjectName, Query, Statement, TableFactor, Visit, Visitor};
@@ -121,4 +123,31 @@ impl Visitor for Finder<'_> {
         }
         ControlFlow::Continue(())
     }
+}
+
+/// The views of a query that is not understood; None where its words do not tell.
+pub(crate) fn references_by_words(
+    pieces: &Pieces<'_>,
+    database: Option<&str>,
+    catalog: &Catalog,
+) -> Option<Vec<Reference>> {
+    let mut found = Vec::new();
+    for name in places::tables(pieces) {
+        let named = places::named(pieces, &name, database);
+        let table = named.and_then(|(database, name)| find_table(catalog, &database, &name));
+        let Some(view) = table.filter(|table| table.is_view()) else { continue };
+        let is_of_with = |at: usize| {
+            pieces.identifier(at).is_some_and(|one| one.eq_ignore_ascii_case(&view.name))
+                && pieces
+                    .is(at + 1 + usize::from(pieces.is_word(at + 1, "AS")), TokenKind::LeftParen)
+        };
+        if !places::choice(pieces, name.end).is_empty()
+            || pieces.is_word(name.start - 1, "TABLE")
+            || (0..pieces.len()).any(is_of_with)
+        {
+            return None;
+        }
+        found.push(Reference { alias: places::alias(pieces, name.end), name, view });
+    }
+    Some(found)
 }

@@ -14,6 +14,8 @@ pub struct Compute {
     pub fetches: Vec<Fetch>,
     /// The shard whose server already has a table of it that no other has.
     pub home: Option<ShardId>,
+    /// No other server can run it: sequences or named locks are there.
+    pub stays_home: bool,
     /// It reads groups, which are merged on their way there, instead of tables.
     pub groups: Vec<Groups>,
     /// For servers that read a temporary table once in a statement, where it names one again.
@@ -44,7 +46,15 @@ impl Compute {
     /// A statement that reads these and no table.
     pub(crate) fn of_groups(sql: ShardSql, traits: Traits, groups: Vec<Groups>) -> Self {
         let statement = Single { target: Target::Any, sql, traits, insert_id: InsertId::None };
-        Self { statement, fetches: Vec::new(), home: None, groups, apart: None, first: Vec::new() }
+        Self {
+            statement,
+            fetches: Vec::new(),
+            home: None,
+            stays_home: false,
+            groups,
+            apart: None,
+            first: Vec::new(),
+        }
     }
 
     /// The shards that are read, without repetition.
@@ -84,6 +94,8 @@ pub struct Groups {
 pub struct Fetch {
     /// The table.
     pub table: TableName,
+    /// How its copy differs from it.
+    pub stand_in: StandIn,
     /// Where all of it is.
     pub whole: Whole,
     /// The names of the columns that `*` stands for, in order.
@@ -105,6 +117,17 @@ pub struct Fetch {
     pub locked: bool,
     /// The columns whose keys can matter to the statement; None when it may be any.
     pub sought: Option<Vec<Sought>>,
+}
+
+/// What the temporary table of a [`Fetch`] has that the real one has not.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StandIn {
+    /// The real one, where that has another name.
+    pub of: Option<TableName>,
+    /// Plain columns that say from when to when a row was valid.
+    pub has_periods: bool,
+    /// Invisible columns with what MATCH has said of a row.
+    pub searches: Vec<String>,
 }
 
 /// A column whose keys can matter to a statement.

@@ -1,6 +1,7 @@
 //! The parts of statements that a session does itself.
 
 use super::{Filling, TableName};
+use shardline_model::function::Uses;
 use std::ops::Range;
 
 /// Which list of sessions is asked for.
@@ -47,6 +48,8 @@ pub enum RoutineStatement {
         if_not_exists: bool,
         /// The bytes of the statement from the word FUNCTION or PROCEDURE on.
         text: Range<usize>,
+        /// What a function uses.
+        uses: Option<Box<Uses>>,
     },
     /// It drops one.
     Drop {

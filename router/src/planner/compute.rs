@@ -8,30 +8,38 @@
 //! reference alone. A table gets the rows that matter to any of its references.
 
 mod apart;
+mod chosen;
 pub(crate) mod columns;
 mod fetch;
 mod filter;
 mod find;
 mod first;
+mod lock;
 mod near;
 mod render;
+mod search;
 
 use crate::{
-    bind::{BoundColumn, Facts, Instance},
+    bind::{BoundColumn, Facts},
+    called::Called,
     lexer::TokenKind,
-    parse::{self, Pieces, into_variables, locking_clause},
+    parse::{self, Pieces, into_variables},
     plan::{self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, Target, Traits},
     planner::{
         Context,
         compute::{
             apart::Names,
+            chosen::Choice,
             columns::{Needed, is_integer},
             fetch::Fetching,
             filter::Filter,
             find::{Finder, Found},
+            lock::Lock,
             near::Near,
             render::Written,
+            search::Search,
         },
+        functions,
         rehearse::Changed,
         scatter::ScatterForm,
         strangers,
@@ -60,8 +68,13 @@ const LINKS_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) struct ComputeForm {
     tables: Vec<Brought>,
-    /// Where the subqueries stand that conditions of the tables name.
-    subqueries: Vec<Range<usize>>,
+    /// Parts of the statement that the shards' queries have, first of all the subqueries of conditions.
+    texts: Vec<Range<usize>>,
+    /// What stands for that which the shards have done.
+    edits: Vec<Edit>,
+    replaces_parameter: bool,
+    /// No other shard's server can run it.
+    home: Option<ShardId>,
     /// Where tables and queries of WITH are named.
     names: Names,
     traits: Traits,
@@ -83,22 +96,20 @@ struct Brought {
     whole: bool,
     /// Its rows are locked.
     lock: Option<Lock>,
-    /// The partitions that the statement names.
-    partitions: Option<Partitions>,
+    /// The partitions or the time that its one reference names.
+    choice: Option<Choice>,
+    /// Its rows come with the times between which they were valid.
+    has_periods: bool,
+    /// And with what these say of them.
+    searches: Vec<Search>,
+    /// A stored function reads it.
+    is_called: bool,
     /// On which shards it may have rows of others, and which those are.
     strangers: BTreeMap<ShardId, String>,
     /// The columns whose keys can matter, and whether they are shown; None when it may be any.
     sought: Option<BTreeSet<(usize, bool)>>,
     /// Of rows that are alike one is enough.
     distinct: bool,
-}
-
-/// `PARTITION (a, b)`.
-#[derive(Debug)]
-struct Partitions {
-    pieces: Range<usize>,
-    /// Behind a space.
-    text: String,
 }
 
 /// The rows that matter to one reference to a table.
@@ -123,53 +134,6 @@ struct Link {
     among: usize,
 }
 
-/// How the rows are locked that are read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Lock {
-    /// By a write that changes them.
-    Update,
-    /// By a write that looks at them.
-    Share,
-    /// As a query says.
-    Asked(Box<str>),
-}
-
-impl Lock {
-    /// What a query asks for, whichever of its levels says so: the strongest for all.
-    fn of_query(pieces: &Pieces<'_>) -> Option<Self> {
-        let clauses = (0..pieces.len()).map(|index| (index, locking_clause(pieces, index)));
-        let (start, length) = clauses
-            .filter(|(_, length)| *length > 0)
-            .max_by_key(|(index, _)| pieces.is_word(index + 1, "UPDATE"))?;
-        let end = start + length;
-        let mut text = match pieces.is_word(start + 1, "UPDATE") {
-            true => "FOR UPDATE".to_owned(),
-            false if pieces.is_word(start, "LOCK") => "LOCK IN SHARE MODE".to_owned(),
-            false => "FOR SHARE".to_owned(),
-        };
-        let waits = if pieces.is_word(end - 1, "NOWAIT") {
-            end - 1..end
-        } else if pieces.is_any_word(end - 2, &["SKIP", "WAIT"]) {
-            end - 2..end
-        } else {
-            end..end
-        };
-        for piece in waits.filter_map(|index| pieces.get(index)) {
-            text.push(' ');
-            text.push_str(&String::from_utf8_lossy(piece.span.of(pieces.sql)));
-        }
-        Some(Self::Asked(text.into()))
-    }
-
-    fn sql(&self) -> &str {
-        match self {
-            Self::Update => "FOR UPDATE",
-            Self::Share => "LOCK IN SHARE MODE",
-            Self::Asked(text) => text,
-        }
-    }
-}
-
 impl ComputeForm {
     /// That of a query which is understood.
     ///
@@ -183,16 +147,18 @@ impl ComputeForm {
         traits: Traits,
     ) -> Result<Self, Refusal> {
         check(pieces, traits)?;
-        let (tables, found) = references(pieces, statement, facts, traits, None)?;
-        let mut form = Self::of_tables(pieces, catalog, tables, traits)?;
-        form.subqueries = found.subqueries;
+        let (tables, found) = references(pieces, statement, facts, None)?;
+        let mut form = Self::of_tables(pieces, catalog, tables, facts.called.as_deref(), traits)?;
+        form.texts = found.subqueries;
         form.names = Names::of(pieces, statement, facts, &form.tables);
-        if !traits.assigns_variables && !traits.locks {
+        if !traits.assigns_variables && !traits.locks && facts.called.is_none() {
             form.first = first::queries(pieces, facts, catalog);
         }
         for brought in &mut form.tables {
             brought.lock = Lock::of_query(pieces).filter(|_| traits.locks);
-            brought.partitions = partitions(pieces, facts, &brought.table);
+            if brought.is_called || brought.choice.is_some() {
+                continue;
+            }
             let is_it = |instance: usize| {
                 let table = facts.instances[instance].table.as_ref();
                 table.is_some_and(|table| table.id == brought.table.id)
@@ -209,7 +175,7 @@ impl ComputeForm {
             let sought = sought.map(|(_, column, shown)| (*column, *shown)).collect();
             brought.sought = found.sought.is_some().then_some(sought);
         }
-        Ok(form)
+        Ok(form.with_what_shards_do(pieces))
     }
 
     /// That of a write which is understood; its targets' rows come with numbers and all columns.
@@ -226,14 +192,21 @@ impl ComputeForm {
         let pieces = context.pieces;
         // The table that an INSERT names first is not read by that.
         let unread = matches!(statement, Statement::Insert(_)).then_some(0);
-        let (tables, _) = references(pieces, statement, facts, traits, unread)?;
-        let mut form = Self::of_tables(pieces, context.catalog, tables, traits)?;
+        let (mut tables, _) = references(pieces, statement, facts, unread)?;
+        // What a subquery has read would not be locked.
+        for reference in tables.iter_mut().flat_map(|one| &mut one.1) {
+            reference.filters.retain(|filter| !matches!(filter, Filter::Subquery(..)));
+        }
+        let mut form =
+            Self::of_tables(pieces, context.catalog, tables, facts.called.as_deref(), traits)?;
         // The one that it changes is named first, unless it names several.
         if facts.scopes.first().is_some_and(|scope| scope.instances.len() == 1) {
             form.names = Names::of(pieces, statement, facts, &form.tables);
         }
         for brought in &mut form.tables {
-            let target = targets.iter().position(|one| one.table.id == brought.table.id);
+            let target = targets
+                .iter()
+                .position(|one| one.table.id == brought.table.id && brought.choice.is_none());
             brought.lock = Some(if target.is_some() { Lock::Update } else { Lock::Share });
             let Some(number) = target else { continue };
             if targets[number].how.needs_all() {
@@ -244,10 +217,19 @@ impl ComputeForm {
             brought.columns = columns::all(&brought.table)?;
             brought.complete = true;
         }
-        Ok(form)
+        Ok(form.with_what_shards_do(pieces))
     }
 
-    /// The plan of one execution of a write.
+    /// The same with what only the real tables can do left to the shards.
+    fn with_what_shards_do(mut self, pieces: &Pieces<'_>) -> Self {
+        self.choose_on_shards(pieces);
+        self.search_on_shards(pieces);
+        let mut replaced = self.edits.iter().flat_map(|edit| edit.pieces.clone());
+        self.replaces_parameter = replaced.any(|at| pieces.is(at, TokenKind::Parameter));
+        self
+    }
+
+    /// The plan of one execution; `met` is as in [`Fetching`].
     ///
     /// # Errors
     /// Its text cannot be read.
@@ -256,32 +238,59 @@ impl ComputeForm {
         values: &Values<'_>,
         catalog: &Catalog,
         editor: &Editor<'_>,
-        traits: Traits,
+        select_limit: Option<u64>,
         met: Option<String>,
     ) -> Result<Compute, Refusal> {
-        let (sql, apart) = (editor.single(Vec::new(), false)?, self.apart(editor)?);
-        let statement =
-            Single { target: Target::Any, sql, traits, insert_id: InsertId::FromServer };
-        let written = Written { values, subqueries: &[] };
-        let fetches = Fetching { form: self, written, catalog, select_limit: None, met }.fetches();
-        Ok(Compute { statement, fetches, home: None, groups: Vec::new(), apart, first: Vec::new() })
+        let (sql, apart) =
+            (editor.single(self.edits.clone(), self.replaces_parameter)?, self.apart(editor)?);
+        let statement = Single {
+            target: Target::Any,
+            sql,
+            traits: self.traits,
+            insert_id: InsertId::FromServer,
+        };
+        let texts = match self.texts.as_slice() {
+            [] => Vec::new(),
+            ranges => {
+                let pieces = editor.pieces()?;
+                let splicer = editor.splicer(&pieces, Vec::new(), true);
+                ranges.iter().map(|range| splicer.text(range.clone())).collect()
+            }
+        };
+        let written = Written { values, texts: &texts };
+        let fetches = Fetching { form: self, written, catalog, select_limit, met }.fetches();
+        let (home, groups, first) = (self.home, Vec::new(), Vec::new());
+        Ok(Compute { statement, fetches, home, stays_home: home.is_some(), groups, apart, first })
     }
 
     fn of_tables(
         pieces: &Pieces<'_>,
         catalog: &Catalog,
-        tables: Referenced,
+        mut tables: Referenced,
+        called: Option<&Called>,
         traits: Traits,
     ) -> Result<Self, Refusal> {
+        functions::expanded_once(pieces)?;
+        let of_functions = called.map_or(&[][..], |called| &called.tables);
+        for table in of_functions {
+            if !tables.iter().any(|(known, _, choice)| known.id == table.id && choice.is_none()) {
+                tables.push((table.clone(), Vec::new(), None));
+            }
+        }
         if tables.len() > TABLES_MAX {
             return Err(Refusal::not_supported(
                 format!("more than {TABLES_MAX} tables are read in one statement"),
                 "read some of them in statements of their own",
             ));
         }
-        let needed = Needed::of(pieces);
+        let mut needed = Needed::of(pieces);
+        if let Some(called) = called {
+            needed.all |= called.uses.all_columns;
+            needed.names.extend(called.uses.columns.iter().cloned());
+        }
         let mut brought = Vec::with_capacity(tables.len());
-        for (table, references) in tables {
+        for (table, references, choice) in tables {
+            let is_called = choice.is_none() && of_functions.iter().any(|one| one.id == table.id);
             let strangers = match strangers::of_table(&table, "", catalog) {
                 Some(strangers) => strangers,
                 None if table.sharding().is_none() => BTreeMap::new(),
@@ -300,44 +309,36 @@ impl ComputeForm {
                 complete,
                 unique: Vec::new(),
                 references,
-                whole: false,
+                whole: is_called,
                 lock: None,
-                partitions: None,
+                choice,
+                has_periods: false,
+                searches: Vec::new(),
+                is_called,
                 strangers,
                 sought: None,
                 distinct: false,
             });
         }
-        let (subqueries, names, first) = Default::default();
-        Ok(Self { tables: brought, subqueries, names, traits, first })
+        let home = called.map(|called| called.home(catalog)).transpose()?.flatten();
+        let (texts, edits, replaces_parameter, names, first) = Default::default();
+        Ok(Self { tables: brought, texts, edits, replaces_parameter, home, names, traits, first })
     }
 }
 
-/// The partitions of a table that a query names, which its copy does not have; None where it names the table twice.
-fn partitions(pieces: &Pieces<'_>, facts: &Facts, table: &Table) -> Option<Partitions> {
-    let is_it = |instance: &&Instance| instance.table.as_ref().is_some_and(|t| t.id == table.id);
-    let mut named = facts.instances.iter().filter(is_it);
-    let start = named.next().filter(|_| named.next().is_none())?.pieces.end;
-    let chosen = pieces.is_word(start, "PARTITION") && pieces.is(start + 1, TokenKind::LeftParen);
-    let clause = start..pieces.behind_parenthesis(start + 1).min(pieces.len());
-    let text = pieces.sql.get(pieces.start_of(start)..pieces.end_of(clause.end))?;
-    let text = format!(" {}", std::str::from_utf8(text).ok()?);
-    chosen.then_some(Partitions { pieces: clause, text })
-}
-
-/// Tables, and what is known of each reference to them.
-type Referenced = Vec<(Arc<Table>, Vec<Reference>)>;
+/// Tables, each with what is known of the references to it. A reference that chooses its rows has one for itself.
+type Referenced = Vec<(Arc<Table>, Vec<Reference>, Option<Choice>)>;
 
 /// Those of a statement that is understood, and what its conditions say.
 fn references(
     pieces: &Pieces<'_>,
     statement: &Statement,
     facts: &Facts,
-    traits: Traits,
     unread: Option<usize>,
 ) -> Result<(Referenced, Found), Refusal> {
     // An assignment in the statement may depend on every row that it looks at.
-    let found = match traits.assigns_variables {
+    let assigns = (0..pieces.len()).any(|at| pieces.is(at, TokenKind::Assign));
+    let found = match assigns || functions::sets_insert_id(pieces) {
         true => Found::nothing(facts),
         false => Finder::find(statement, facts, pieces),
     };
@@ -360,10 +361,14 @@ fn references(
             pins: Pins::of_shard_key(facts, instance, table, sharding),
         });
         let (filters, near) = (found.filters[instance].clone(), Near::of(facts, &found, instance));
-        let place = match tables.iter().position(|(known, _)| known.id == table.id) {
+        // What a write may change has to have its own name.
+        let is_read_only = matches!(statement, Statement::Query(_)) || bound.scope > 0;
+        let choice = Choice::of(pieces, bound).filter(|_| is_read_only);
+        let shared = tables.iter().position(|one| one.0.id == table.id && one.2.is_none());
+        let place = match shared.filter(|_| choice.is_none()) {
             Some(place) => place,
             None => {
-                tables.push((table.clone(), Vec::new()));
+                tables.push((table.clone(), Vec::new(), choice));
                 tables.len() - 1
             }
         };
@@ -429,13 +434,18 @@ impl ComputeForm {
     ) -> Result<Self, Refusal> {
         let pieces = context.pieces;
         check(pieces, traits)?;
-        let tables = tables.into_iter().map(|table| (table, Vec::new())).collect();
-        let mut form = Self::of_tables(pieces, context.catalog, tables, traits)?;
+        let called = context.called();
+        let sequences = || called.iter().flat_map(|called| &called.sequences);
+        let has_rows =
+            |table: &Arc<Table>| !table.is_view() && sequences().all(|one| one.id != table.id);
+        let tables =
+            tables.into_iter().filter(has_rows).map(|table| (table, Vec::new(), None)).collect();
+        let mut form = Self::of_tables(pieces, context.catalog, tables, called.as_deref(), traits)?;
         for brought in &mut form.tables {
             brought.whole = true;
             brought.lock = Lock::of_query(pieces).filter(|_| traits.locks);
         }
-        Ok(form)
+        Ok(form.with_what_shards_do(pieces))
     }
 }
 
@@ -466,26 +476,15 @@ pub(crate) fn bind(
     select_limit: Option<u64>,
     editor: &Editor<'_>,
 ) -> Result<Plan, BindError> {
-    let chosen = form.tables.iter().filter_map(|brought| brought.partitions.as_ref());
-    let chosen = chosen.map(|one| Edit { pieces: one.pieces.clone(), text: Vec::new() }).collect();
-    let sql = editor.single(chosen, false).map_err(BindError::Refused)?;
-    let statement =
-        Single { target: Target::Any, sql, traits: form.traits, insert_id: InsertId::None };
-    let home = form.tables.iter().find_map(|brought| match brought.table.kind {
-        TableKind::Single { shard } => Some(shard),
-        TableKind::Sharded(_) | TableKind::Broadcast => None,
+    let compute =
+        form.bound(values, catalog, editor, select_limit, None).map_err(BindError::Refused)?;
+    let statement = Single { insert_id: InsertId::None, ..compute.statement };
+    let home = compute.home.or_else(|| {
+        form.tables.iter().find_map(|brought| match brought.table.kind {
+            TableKind::Single { shard } => Some(shard),
+            TableKind::Sharded(_) | TableKind::Broadcast => None,
+        })
     });
-    let subqueries = match form.subqueries.as_slice() {
-        [] => Vec::new(),
-        ranges => {
-            let pieces = editor.pieces().map_err(BindError::Refused)?;
-            let splicer = editor.splicer(&pieces, Vec::new(), true);
-            ranges.iter().map(|range| splicer.text(range.clone())).collect()
-        }
-    };
-    let written = Written { values, subqueries: &subqueries };
-    let fetches = Fetching { form, written, catalog, select_limit, met: None }.fetches();
-    let apart = form.apart(editor).map_err(BindError::Refused)?;
     let first = match form.first.as_slice() {
         [] => Vec::new(),
         first => {
@@ -497,12 +496,5 @@ pub(crate) fn bind(
             first.iter().map(text).collect()
         }
     };
-    Ok(Plan::Compute(Box::new(Compute {
-        statement,
-        fetches,
-        home,
-        groups: Vec::new(),
-        apart,
-        first,
-    })))
+    Ok(Plan::Compute(Box::new(Compute { statement, home, first, ..compute })))
 }

@@ -2,66 +2,29 @@
 //! (spliced in as literals, since connections to shards are shared), those that hold
 //! state on a connection, and those that give another value on every shard.
 
-use crate::{lexer::TokenKind, parse::Pieces, plan::Refusal, template::SessionValues, word::Marks};
+use crate::{
+    lexer::TokenKind,
+    parse::{Pieces, into_variables},
+    plan::Refusal,
+    planner::sequence,
+    word::Marks,
+};
 use std::ops::Range;
 
 /// What may be evaluated twice, and must not be.
-pub(crate) const UNSTEADY: &[&str] =
-    &["RAND", "UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RANDOM_BYTES", "SLEEP"];
+pub(crate) const UNSTEADY: &[&str] = &[
+    "RAND",
+    "UUID",
+    "UUID_SHORT",
+    "UUID_V4",
+    "UUID_V7",
+    "SYS_GUID",
+    "RANDOM_BYTES",
+    "SLEEP",
+    "ROWNUM",
+];
 
-/// A call that is replaced by the session's own value.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SessionCall {
-    pub(crate) pieces: Range<usize>,
-    function: SessionFunction,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SessionFunction {
-    ConnectionId,
-    LastInsertId,
-    User,
-    CurrentUser,
-    CurrentRole,
-    FoundRows,
-    RowCount,
-    ReadConsistency,
-    ReadFrom,
-    Socket,
-    Port,
-}
-
-impl SessionCall {
-    /// The value as SQL.
-    pub(crate) fn text(&self, session: &SessionValues, no_escapes: bool) -> Vec<u8> {
-        let quoted = |value: &str| {
-            let mut text = Vec::new();
-            crate::splice::write_string(value.as_bytes(), no_escapes, &mut text);
-            text
-        };
-        // The same for BIGINT; -1 is 2^64 - 1 before the cast.
-        let signed = |number: u64| format!("CAST({number}|0 AS SIGNED)").into_bytes();
-        match self.function {
-            SessionFunction::ConnectionId => session.connection_id.to_string().into_bytes(),
-            // `| 0` makes a small number the BIGINT UNSIGNED that the function has.
-            SessionFunction::LastInsertId => format!("({}|0)", session.last_insert_id).into_bytes(),
-            SessionFunction::User => quoted(&session.user),
-            SessionFunction::CurrentUser => quoted(&session.current_user),
-            SessionFunction::CurrentRole => match &session.current_role {
-                Some(role) => quoted(role),
-                None => b"CAST(NULL AS CHAR)".to_vec(),
-            },
-            SessionFunction::FoundRows => signed(session.found_rows),
-            SessionFunction::RowCount => signed(session.row_count.cast_unsigned()),
-            SessionFunction::ReadConsistency => quoted(session.read_consistency),
-            SessionFunction::ReadFrom => quoted(session.read_from),
-            SessionFunction::Socket => quoted(&session.socket),
-            SessionFunction::Port => format!("({}|0)", session.port).into_bytes(),
-        }
-    }
-}
-
-/// Names of such functions.
+/// Functions whose answer belongs to the client's session.
 const SESSION_FUNCTIONS: &[&str] = &[
     "CONNECTION_ID",
     "LAST_INSERT_ID",
@@ -80,70 +43,9 @@ pub(crate) fn is_of_session(name: &[u8]) -> bool {
     SESSION_FUNCTIONS.iter().chain(LOCKS).any(is)
 }
 
-/// All calls of such functions.
-pub(crate) fn session_calls(pieces: &Pieces<'_>) -> Vec<SessionCall> {
-    if !pieces.has_marked(Marks::CALL) {
-        return Vec::new();
-    }
-    (0..pieces.len()).filter_map(|index| session_call(pieces, index)).collect()
-}
-
-fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
-    let call = |length, function| Some(SessionCall { pieces: index..index + length, function });
-    if pieces.is(index, TokenKind::SystemVariable) {
-        let name = pieces.text(index).to_ascii_lowercase();
-        return match name.as_slice() {
-            b"@@last_insert_id"
-            | b"@@identity"
-            | b"@@session.last_insert_id"
-            | b"@@session.identity" => call(1, SessionFunction::LastInsertId),
-            b"@@pseudo_thread_id" | b"@@session.pseudo_thread_id" => {
-                call(1, SessionFunction::ConnectionId)
-            }
-            b"@@shardline_read_consistency"
-            | b"@@session.shardline_read_consistency"
-            | b"@@local.shardline_read_consistency" => call(1, SessionFunction::ReadConsistency),
-            b"@@shardline_read_from"
-            | b"@@session.shardline_read_from"
-            | b"@@local.shardline_read_from" => call(1, SessionFunction::ReadFrom),
-            // Clients on the same host look there for a faster way to the server.
-            b"@@socket" | b"@@global.socket" => call(1, SessionFunction::Socket),
-            b"@@port" | b"@@global.port" => call(1, SessionFunction::Port),
-            _ => None,
-        };
-    }
-    if !pieces.is(index, TokenKind::Word) {
-        return None;
-    }
-    let bare =
-        pieces.is(index + 1, TokenKind::LeftParen) && pieces.is(index + 2, TokenKind::RightParen);
-    let function = if pieces.is_word(index, "CONNECTION_ID") {
-        SessionFunction::ConnectionId
-    } else if pieces.is_word(index, "LAST_INSERT_ID") {
-        SessionFunction::LastInsertId
-    } else if pieces.is_any_word(index, &["USER", "SESSION_USER", "SYSTEM_USER"]) {
-        SessionFunction::User
-    } else if pieces.is_word(index, "CURRENT_USER") {
-        SessionFunction::CurrentUser
-    } else if pieces.is_word(index, "CURRENT_ROLE") {
-        SessionFunction::CurrentRole
-    } else if pieces.is_word(index, "FOUND_ROWS") {
-        SessionFunction::FoundRows
-    } else if pieces.is_word(index, "ROW_COUNT") {
-        SessionFunction::RowCount
-    } else {
-        return None;
-    };
-    match (bare, function) {
-        (true, _) => call(3, function),
-        // It is a function without parentheses too.
-        (false, SessionFunction::CurrentUser) => call(1, function),
-        // So is this one on MariaDB, whose versions begin with 10.
-        (false, SessionFunction::CurrentRole) if pieces.mode.server_version >= 100_000 => {
-            call(1, function)
-        }
-        (false, _) => None,
-    }
+/// Whether a statement has any of [`WORDS`].
+pub(crate) fn are_any(pieces: &Pieces<'_>) -> bool {
+    pieces.has_marked(Marks::CALL)
 }
 
 /// Whether a function is called anywhere.
@@ -280,12 +182,21 @@ pub(crate) fn locks_all_it_reads(pieces: &Pieces<'_>, from: usize) -> bool {
 pub(crate) const LOCKS: &[&str] =
     &["GET_LOCK", "RELEASE_LOCK", "RELEASE_ALL_LOCKS", "IS_FREE_LOCK", "IS_USED_LOCK"];
 
-/// Other words that are refused.
-const REFUSED_WORDS: &[&str] =
-    &["INTO", "SQL_CALC_FOUND_ROWS", "NEXT", "PREVIOUS", "NEXTVAL", "LASTVAL", "SETVAL"];
+/// Other words that are looked for.
+const OTHER_WORDS: &[&str] = &[
+    "INTO",
+    "SQL_CALC_FOUND_ROWS",
+    "NEXT",
+    "PREVIOUS",
+    "NEXTVAL",
+    "LASTVAL",
+    "SETVAL",
+    "EXPANSION",
+    "ROWNUM",
+];
 
-/// All words of [`session_calls`] and [`check`].
-pub(crate) const WORDS: &[&[&str]] = &[SESSION_FUNCTIONS, LOCKS, REFUSED_WORDS];
+/// All words of [`super::session_call`] and [`check`].
+pub(crate) const WORDS: &[&[&str]] = &[SESSION_FUNCTIONS, LOCKS, OTHER_WORDS];
 
 /// Refuses what cannot be right on shared connections to several servers.
 pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
@@ -300,29 +211,12 @@ pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
                 "read the rows with SELECT and write the file on the client's side",
             ));
         }
-        let last_value = pieces.are_words(index, &["PREVIOUS", "VALUE", "FOR"])
-            || (pieces.is_word(index, "LASTVAL") && pieces.is(index + 1, TokenKind::LeftParen));
-        if last_value {
-            return Err(Refusal::not_supported(
-                "the last number of a sequence is kept by a connection that sessions share",
-                "keep what NEXTVAL() has said",
-            ));
-        }
-    }
-    // What is set within an expression may be set or not, and nobody could tell afterwards.
-    let reads =
-        pieces.is_any_word(0, &["SELECT", "WITH", "DO"]) || pieces.is(0, TokenKind::LeftParen);
-    if reads && insert_ids(pieces).any(|index| !is_whole_item(pieces, index)) {
-        return Err(Refusal::not_supported(
-            "LAST_INSERT_ID(expr) stands within an expression of a query",
-            "let it be a column by itself, use it in UPDATE ... SET, or keep the value in a user variable",
-        ));
     }
     Ok(())
 }
 
 /// Calls that give LAST_INSERT_ID() another value.
-fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
+pub(crate) fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
     (0..pieces.len()).filter(|&index| {
         pieces.is(index + 1, TokenKind::LeftParen)
             && pieces.is_word(index, "LAST_INSERT_ID")
@@ -330,27 +224,9 @@ fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether a call is an item of SELECT or DO, so that each row evaluates it.
-fn is_whole_item(pieces: &Pieces<'_>, index: usize) -> bool {
-    let begins = index.checked_sub(1).is_some_and(|before| {
-        pieces.is(before, TokenKind::Comma) || pieces.is_any_word(before, &["SELECT", "DO"])
-    });
-    let count = |kind| (0..index).filter(|&before| pieces.is(before, kind)).count();
-    begins
-        && count(TokenKind::LeftParen) == count(TokenKind::RightParen)
-        && !(0..index).any(|before| pieces.is_any_word(before, &["FROM", "DISTINCT"]))
-}
-
 /// Whether a query gives LAST_INSERT_ID() another value, which the server that ran it knows afterwards.
 pub(crate) fn sets_insert_id(pieces: &Pieces<'_>) -> bool {
     pieces.has_marked(Marks::CALL) && insert_ids(pieces).next().is_some()
-}
-
-/// Whether a number is taken from a sequence.
-pub(crate) fn takes_numbers(pieces: &Pieces<'_>) -> bool {
-    pieces.has_marked(Marks::CALL)
-        && (calls(pieces, 0..pieces.len(), &["NEXTVAL", "SETVAL"]).is_some()
-            || (0..pieces.len()).any(|index| pieces.are_words(index, &["NEXT", "VALUE", "FOR"])))
 }
 
 /// Whether a query says how many rows there are without its LIMIT, which the server that ran it
@@ -360,11 +236,12 @@ pub(crate) fn counts_found_rows(pieces: &Pieces<'_>) -> bool {
         && (0..pieces.len()).any(|index| pieces.is_word(index, "SQL_CALC_FOUND_ROWS"))
 }
 
-/// Whether user variables are assigned within the statement.
+/// Whether user variables are assigned within the statement; a sequence's last number is one.
 pub(crate) fn assigns_variables(pieces: &Pieces<'_>) -> bool {
-    (0..pieces.len()).any(|index| {
-        pieces.is(index, TokenKind::UserVariable) && pieces.is(index + 1, TokenKind::Assign)
-    })
+    sequence::is_changed(pieces)
+        || (0..pieces.len()).any(|index| {
+            pieces.is(index, TokenKind::UserVariable) && pieces.is(index + 1, TokenKind::Assign)
+        })
 }
 
 /// Refuses them where several shards would each assign them.
@@ -405,6 +282,7 @@ const VOLATILE: &[&str] = &[
     "LOCALTIME",
     "LOCALTIMESTAMP",
     "LOAD_FILE",
+    "ROWNUM",
     "SLEEP",
 ];
 const VOLATILE_WORDS: &[&str] = &[
@@ -440,8 +318,19 @@ pub(crate) fn reads_clock(pieces: &Pieces<'_>) -> bool {
         || (0..pieces.len()).any(|index| pieces.is_any_word(index, VOLATILE_WORDS))
 }
 
-/// Refuses RAND() with a constant seed where several shards would each begin its sequence.
-pub(crate) fn seeded_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+/// Whether rows are numbered as they come.
+pub(crate) fn numbers_rows(pieces: &Pieces<'_>) -> bool {
+    are_any(pieces) && calls(pieces, 0..pieces.len(), &["ROWNUM"]).is_some()
+}
+
+/// Refuses what goes on from row to row, where several shards would each begin it: RAND() with a constant seed too.
+pub(crate) fn begun_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+    if numbers_rows(pieces) || sets_insert_id(pieces) {
+        return Err(Refusal::not_supported(
+            "ROWNUM() and LAST_INSERT_ID(expr) would go by the rows of each shard",
+            "give the shard key a value in WHERE",
+        ));
+    }
     let is_seeded = |index: usize| {
         pieces.is(index + 1, TokenKind::LeftParen)
             && pieces.is_word(index, "RAND")
@@ -455,5 +344,31 @@ pub(crate) fn seeded_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
     Err(Refusal::not_supported(
         "RAND() with a seed would give the same numbers on each shard",
         "leave the seed out, or give the shard key a value in WHERE",
+    ))
+}
+
+/// Whether a query leaves something for the session on its connection.
+pub(crate) fn leaves_values(pieces: &Pieces<'_>) -> bool {
+    assigns_variables(pieces)
+        || counts_found_rows(pieces)
+        || sets_insert_id(pieces)
+        || has_into(pieces)
+}
+
+/// Whether a query has `INTO @a`.
+pub(crate) fn has_into(pieces: &Pieces<'_>) -> bool {
+    are_any(pieces) && (0..pieces.len()).any(|index| into_variables(pieces, index) > 0)
+}
+
+/// Refuses what each shard would answer by the words of its own best rows.
+pub(crate) fn expanded_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+    if !are_any(pieces)
+        || !(0..pieces.len()).any(|at| pieces.are_words(at, &["QUERY", "EXPANSION"]))
+    {
+        return Ok(());
+    }
+    Err(Refusal::not_supported(
+        "WITH QUERY EXPANSION would search each shard for other words",
+        "search twice, or keep the table on one shard (SINGLE)",
     ))
 }

@@ -221,7 +221,9 @@ fn others(context: &Context<'_>, head: &Head) -> Result<Route, Refusal> {
     let pieces = context.pieces;
     let reads = (0..pieces.len()).any(|i| pieces.is_any_word(i, &["SELECT", "TABLE", "WITH"]));
     if !reads && !head.query {
-        return Ok(Route::default());
+        let mut route = Route::default();
+        route.add_called(context.called().as_deref());
+        return Ok(route);
     }
     let (statement, mut facts) =
         context.facts().map_err(|error| context.refuse_not_understood(&error))?;
@@ -293,7 +295,8 @@ fn plan_query(
 fn is_pushed(context: &Context<'_>, head: &Head, table: &Table) -> bool {
     let (pieces, catalog) = (context.pieces, context.catalog);
     context.facts().is_ok_and(|(statement, facts)| {
-        pushed::is_pushed(pieces, catalog, head, table, &statement, &facts)
+        facts.called.is_none()
+            && pushed::is_pushed(pieces, catalog, head, table, &statement, &facts)
     })
 }
 

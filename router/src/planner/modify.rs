@@ -3,6 +3,7 @@
 
 use crate::{
     bind::{BoundColumn, Facts, column_index, same_name},
+    called::Called,
     conjunct::{KeySlot, Predicate, ValueRef, value_ref},
     parse::{NotUnderstood, Pieces},
     plan::{InsertId, Refusal, Traits},
@@ -122,7 +123,10 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let mut following = None;
     if targets.iter().any(|target| changes_indexes(context, &facts, &statement, *target)) {
         let changed = changed(&facts, &statement, &targets, pieces);
-        let plain = !returning && !assigns_variables && !moves_rows(context, &facts, &statement);
+        let plain = facts.called.is_none()
+            && !returning
+            && !assigns_variables
+            && !moves_rows(context, &facts, &statement);
         following = match changed.as_slice() {
             [one] if plain => Following::of(pieces, context.catalog, &facts, one),
             _ => None,
@@ -152,7 +156,9 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let table = targets.first().map(|i| facts.instances[*i].name.clone()).unwrap_or_default();
     let several = check_several(&facts, returning, limited)
         .and_then(|()| functions::assigned_once(assigns_variables))
-        .and_then(|()| functions::seeded_once(pieces));
+        .and_then(|()| Called::on_several(facts.called.as_deref()))
+        .and_then(|()| functions::expanded_once(pieces))
+        .and_then(|()| functions::begun_once(pieces));
     let (several, strangers) = match several {
         Ok(()) => match Strangers::of(&facts, context.catalog, WherePlace::of_change(pieces)) {
             Ok(strangers) => (Ok(()), strangers),
@@ -365,7 +371,11 @@ fn check_copies(
 
 /// Refuses functions that would give every copy another value.
 pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
-    match functions::volatile(context.pieces) {
+    if context.catalog.shards.len() > 1 {
+        functions::begun_once(context.pieces)?;
+    }
+    let stored = || context.called()?.uses.is_volatile.then(|| "a stored function".to_owned());
+    match functions::volatile(context.pieces).or_else(stored) {
         Some(name) if context.catalog.shards.len() > 1 => Err(Refusal::not_supported(
             format!("{name} would give every copy of a broadcast table another value"),
             "compute the value in the client and send it as a literal",

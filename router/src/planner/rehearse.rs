@@ -136,7 +136,7 @@ impl RehearsalForm {
         wide: bool,
     ) -> Result<Plan, BindError> {
         let met = self.met.as_ref().and_then(|met| met.condition(values));
-        let compute = self.compute.bound(values, catalog, editor, self.traits, met);
+        let compute = self.compute.bound(values, catalog, editor, None, met);
         let compute = compute.map_err(BindError::Refused)?;
         let outcomes = self.targets.iter().enumerate();
         let outcomes = outcomes.map(|(number, target)| target.outcome(number, catalog));

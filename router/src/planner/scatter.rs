@@ -68,7 +68,7 @@ pub(crate) fn prepare(
     check_tables(facts)?;
     check_outer_joins(facts)?;
     let pieces = context.pieces;
-    functions::seeded_once(pieces)?;
+    functions::begun_once(pieces)?;
     let windows = (0..pieces.len()).any(|index| {
         pieces.is_word(index, "OVER")
             && index > 0

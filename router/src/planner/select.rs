@@ -4,8 +4,8 @@
 use super::functions;
 use crate::{
     bind::Facts,
-    lexer::TokenKind,
-    parse::{into_variables, locking_clause},
+    called::Called,
+    parse::{Pieces, locking_clause},
     plan::{Refusal, Traits},
     planner::{
         Context,
@@ -41,6 +41,8 @@ pub(crate) struct ReadForm {
     pub(crate) lookup: Option<Box<LookupForm>>,
     /// The session's, where a derived table may be planned by itself.
     pub(crate) database: Option<Box<str>>,
+    /// Where one server computes a part of it, that has to have all tables.
+    pub(crate) is_indivisible: bool,
 }
 
 /// Plans a statement that reads.
@@ -51,21 +53,21 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     };
     context.check_tables(&statement, &facts)?;
     let pieces = context.pieces;
-    let all = 0..pieces.len();
+    let mut all = 0..pieces.len();
     let marked = pieces.has_marked(Marks::SKIPPED);
-    let into = marked && all.clone().any(|index| into_variables(pieces, index) > 0);
-    let locks = marked && all.clone().any(|index| locking_clause(pieces, index) > 0);
+    let called = facts.called.as_deref();
+    let is_called = called.is_some();
+    let locks = marked && all.any(|index| locking_clause(pieces, index) > 0);
     let traits = Traits {
         writes: false,
-        locks,
+        // Replicas have no numbers to give.
+        locks: locks || called.is_some_and(|called| !called.sequences.is_empty()),
         opens_no_snapshot: locks
             && facts.instances.len() == 1
             && functions::locks_all_it_reads(pieces, 1),
-        returns_rows: !into,
-        assigns_variables: into
-            || functions::counts_found_rows(pieces)
-            || functions::sets_insert_id(pieces)
-            || all.clone().any(|index| pieces.is(index, TokenKind::Assign)),
+        returns_rows: !functions::has_into(pieces),
+        assigns_variables: functions::leaves_values(pieces),
+        locks_names: called.is_some_and(|called| called.locks_names),
         ..Traits::default()
     };
     let Statement::Query(query) = statement.as_ref() else {
@@ -75,17 +77,10 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         );
     };
     let shape = shape::of(pieces);
-    let nameless = match (&shape, top_items(query)) {
-        (Some(shape), Some(items)) if items.len() == shape.items.len() => {
-            let pairs = shape.items.iter().zip(items);
-            let unnamed = pairs.filter(|(_, item)| matches!(item, SelectItem::UnnamedExpr(_)));
-            unnamed.map(|(range, _)| range.clone()).collect()
-        }
-        _ => Vec::new(),
-    };
+    let nameless = nameless(pieces, query, shape.as_ref());
     let route = Route::of(&facts);
     // What it only reads is asked for while some transaction may be undecided.
-    let touching = match traits.locks || context.has_guards() {
+    let touching = match locks || (!traits.locks && context.has_guards()) {
         true => chosen(context, &facts, query),
         false => Touching::default(),
     };
@@ -103,7 +98,10 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let compute = match &scatter {
         _ if otherwise.is_some() => otherwise,
         Ok(_) => None,
-        Err(refusal) if context.catalog.shards.len() == 1 || !refusal.is_of_shards() => {
+        Err(refusal)
+            if (context.catalog.shards.len() == 1 && !traits.locks_names)
+                || !refusal.is_of_shards() =>
+        {
             Some(Box::new(Err(refusal.clone())))
         }
         Err(_) => {
@@ -121,7 +119,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         (Err(refusal), _) => Err(refusal),
     };
     let lookup = match scatter.as_ref() {
-        Ok(form) if !apart => {
+        Ok(form) if !apart && !form.facts.reads_past => {
             LookupForm::of(context.catalog, &form.facts, pieces, condition(query))
         }
         Ok(_) | Err(_) => None,
@@ -136,7 +134,24 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         touching,
         lookup,
         database,
+        is_indivisible: is_called,
     }))
+}
+
+/// The select items without an alias.
+pub(crate) fn nameless(
+    pieces: &Pieces<'_>,
+    query: &Query,
+    shape: Option<&shape::Shape>,
+) -> Vec<Range<usize>> {
+    match (shape, top_items(query)) {
+        (Some(shape), Some(items)) if items.len() == shape.items.len() => {
+            let pairs = shape.items.iter().zip(items);
+            let unnamed = pairs.filter(|(_, item)| matches!(item, SelectItem::UnnamedExpr(_)));
+            unnamed.map(|(range, _)| range.clone()).collect()
+        }
+        _ => shape::unnamed(pieces),
+    }
 }
 
 /// What of the rows that it reads or locks is known by now: those of all its tables.
@@ -176,6 +191,8 @@ fn scatter_form(
     shape: Option<&shape::Shape>,
     traits: Traits,
 ) -> Result<(Vec<Item>, Strangers), Refusal> {
+    Called::on_several(facts.called.as_deref())?;
+    functions::expanded_once(context.pieces)?;
     if traits.assigns_variables {
         return Err(Refusal::not_supported(
             "user variables are assigned by a statement that needs several shards",

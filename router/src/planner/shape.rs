@@ -123,7 +123,8 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
 
 fn clause_at(pieces: &Pieces<'_>, index: usize) -> Option<(Clause, usize)> {
     let word = |word: &str| pieces.is_word(index, word);
-    if !pieces.is(index, TokenKind::Word) {
+    // `USE INDEX FOR ORDER BY (..)` begins nothing.
+    if !pieces.is(index, TokenKind::Word) || pieces.is_word(index.wrapping_sub(1), "FOR") {
         return None;
     }
     if word("FROM") {
@@ -156,6 +157,13 @@ impl Shape {
         first: usize,
         body: Range<usize>,
     ) -> Option<()> {
+        // `OFFSET 2 ROWS` without FETCH.
+        if body.len() > 3
+            && pieces.is_word(body.end - 3, "OFFSET")
+            && pieces.is_any_word(body.end - 1, &["ROW", "ROWS"])
+        {
+            return None;
+        }
         match clause {
             Clause::From => self.filter_end = body.end,
             Clause::Where => {
@@ -203,4 +211,41 @@ impl Shape {
         }
         Some(())
     }
+}
+
+/// The items of a statement's first SELECT, or of RETURNING, whose last piece shows that they have no alias; for where no tree tells.
+pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
+    let next = |at: usize| {
+        if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }
+    };
+    let mut verb = (0..pieces.len()).find(|at| !pieces.is(*at, TokenKind::LeftParen)).unwrap_or(0);
+    let word = if pieces.is_any_word(verb, &["SELECT", "WITH", "CREATE", "ALTER"]) {
+        "SELECT"
+    } else {
+        "RETURNING"
+    };
+    while verb < pieces.len() && !pieces.is_word(verb, word) {
+        verb = next(verb);
+    }
+    let Some(start) = (verb + 1..pieces.len()).find(|at| !pieces.is_any_word(*at, QUANTIFIERS))
+    else {
+        return Vec::new();
+    };
+    let mut end = start;
+    while end < pieces.len()
+        && !pieces.is(end, TokenKind::RightParen)
+        && clause_at(pieces, end).is_none()
+        && !pieces.is_any_word(end, OTHER_FORMS)
+    {
+        end = next(end);
+    }
+    let mut items = pieces.split_commas(start..end.min(pieces.len()));
+    items.retain(|item| {
+        let last = item.end.saturating_sub(1);
+        matches!(
+            pieces.kind(last),
+            Some(TokenKind::RightParen | TokenKind::Integer | TokenKind::SystemVariable)
+        ) || pieces.is_word(last, "NULL")
+    });
+    items
 }

@@ -53,6 +53,8 @@ pub(crate) fn session() -> SessionValues {
         port: 4306,
         found_rows: 3,
         row_count: -1,
+        warnings: 0,
+        errors: 0,
         read_consistency: "local",
         read_from: "primary",
         select_limit: None,

@@ -3,11 +3,14 @@
 
 use crate::{
     bind::find_table,
+    expand,
     lexer::TokenKind,
     parse::{NotUnderstood, Pieces},
     plan::{InsertId, Refusal, Target, Traits},
-    planner::{Context, compute::ComputeForm, functions, select::ReadForm},
-    route::{Pins, Route, TableRoute},
+    planner::{
+        Context, compute::ComputeForm, functions, named_lock, select::ReadForm, sequence, shape,
+    },
+    route::Route,
     template::{Fixed, Form},
     touch::Touching,
 };
@@ -15,7 +18,6 @@ use shardline_model::{
     catalog::{Table, TableKind},
     id::{GroupId, ShardId},
 };
-use smallvec::SmallVec;
 use std::{collections::BTreeSet, sync::Arc};
 
 /// What such a statement's tables allow.
@@ -62,13 +64,10 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
     }
     let candidates = candidates(context);
     let words = 0..pieces.len();
-    let assigns_variables = functions::counts_found_rows(pieces)
-        || (reads && functions::sets_insert_id(pieces))
-        || words.clone().any(|i| {
-            pieces.is(i, TokenKind::Assign) || crate::parse::into_variables(pieces, i) > 0
-        });
+    let assigns_variables =
+        if reads { functions::leaves_values(pieces) } else { functions::assigns_variables(pieces) };
     // Replicas have no numbers to give.
-    let locks = functions::takes_numbers(pieces)
+    let locks = sequence::is_changed(pieces)
         || words.clone().any(|i| crate::parse::locking_clause(pieces, i) > 0);
     let returning = words.clone().any(|i| pieces.is_word(i, "RETURNING"));
     // WITH may introduce an UPDATE or DELETE on some servers.
@@ -79,13 +78,22 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
         writes,
         locks,
         opens_no_snapshot: false,
-        returns_rows: (!writes && !pieces.is_word(verb, "DO")) || returning,
+        returns_rows: (!writes && !pieces.is_word(verb, "DO") && !functions::has_into(pieces))
+            || returning,
         assigns_variables,
+        locks_names: named_lock::call(pieces).is_some(),
         ..Traits::default()
     };
     let single_shard = context.catalog.shards.len() == 1;
     if candidates.view && !single_shard {
-        return refuse();
+        match expand::references_by_words(pieces, context.view.database, context.catalog).as_deref()
+        {
+            Some([]) if !writes => {}
+            Some([first, ..]) if !writes => {
+                return Err(Refusal::of_view(&first.view.database, &first.view.name));
+            }
+            Some(_) | None => return refuse(),
+        }
     }
     let kept = |table: &Arc<Table>| {
         context.is_indexed(Some(table)) || context.catalog.is_global_index(table.id)
@@ -93,16 +101,18 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
     if writes && candidates.tables.iter().any(kept) {
         return refuse();
     }
-    if (writes || locks) && candidates.broadcast && !single_shard {
+    if writes && (traits.locks_names || (candidates.broadcast && !single_shard)) {
         return refuse();
+    }
+    if !writes
+        && (candidates.shards.len() > 1 || traits.locks_names || (locks && candidates.broadcast))
+    {
+        return Ok(Form::Read(everywhere(context, candidates, traits, error)));
     }
     let mut shards = candidates.shards.iter();
     let target = match (shards.next(), shards.next()) {
         (None, _) => Target::Any,
         (Some(shard), None) => Target::Shard(*shard),
-        (Some(_), Some(_)) if reads && !writes && !pieces.is_word(verb, "DO") => {
-            return Ok(Form::Read(everywhere(context, candidates, traits, error)));
-        }
         (Some(_), Some(_)) => return refuse(),
     };
     if writes && functions::calls(pieces, 0..pieces.len(), &["LAST_INSERT_ID"]).is_some() {
@@ -126,28 +136,15 @@ fn everywhere(
     traits: Traits,
     error: &NotUnderstood,
 ) -> ReadForm {
-    let touching = match context.has_guards() {
+    let touching = match traits.locks || context.has_guards() {
         true => Touching::of_tables(candidates.tables.iter().map(Arc::as_ref)),
         false => Touching::default(),
     };
-    let mut route = Route { broadcast: candidates.broadcast, ..Route::default() };
-    for table in &candidates.tables {
-        match &table.kind {
-            TableKind::Sharded(sharding) => {
-                let key_types: SmallVec<_> = table.key_types().unwrap_or_default().into();
-                let keys = key_types.iter().map(|_| Vec::new()).collect();
-                let pins = Pins { key_types, keys };
-                route.tables.push(TableRoute { group: sharding.group, pins });
-            }
-            TableKind::Single { shard } if !route.homes.contains(shard) => {
-                route.homes.push(*shard);
-            }
-            TableKind::Single { .. } | TableKind::Broadcast => {}
-        }
-    }
+    let mut route = Route::default();
+    candidates.tables.iter().for_each(|table| route.add_whole(table));
     let refusal = context.refuse_not_understood(error);
     let compute = ComputeForm::of_names(context, candidates.tables, traits);
-    let (scatter, nameless) = (Err(refusal), Vec::new());
+    let (scatter, nameless) = (Err(refusal), shape::unnamed(context.pieces));
     ReadForm {
         database: None,
         route,
@@ -157,6 +154,7 @@ fn everywhere(
         nameless,
         touching,
         lookup: None,
+        is_indivisible: context.called().is_some(),
     }
 }
 
@@ -190,6 +188,9 @@ fn candidates(context: &Context<'_>) -> Candidates {
             candidates.add(context, &table);
             candidates.view |= table.is_view();
         }
+    }
+    for table in context.called().iter().flat_map(|called| &called.tables) {
+        candidates.add(context, table);
     }
     candidates
 }

@@ -1,15 +1,20 @@
-//! CREATE and DROP of functions and procedures. A function that looks at no table gives the same on every server, so
-//! that each shard has it; one that looks at tables would see those of one shard. Of procedures the servers keep the
+//! CREATE and DROP of functions and procedures. Each shard has all functions, and the catalog what they
+//! read ([`crate::called`]). Of procedures the servers keep the
 //! text, and sessions run it ([`crate::procedure`]).
 
 use super::trigger;
 use crate::{
+    bind::is_system_schema,
+    called,
     cursor::Cursor,
     lexer::{LexError, Lexer, SqlMode, TokenKind, Tokens},
+    parse::Pieces,
+    places,
     plan::{Refusal, Routine, RoutineStatement},
     planner::functions,
     procedure,
 };
+use shardline_model::function::Uses;
 use std::ops::Range;
 
 /// What may stand between CREATE and the word for it.
@@ -18,10 +23,10 @@ const HEAD_TOKENS_MAX: usize = 12;
 const PROGRAMS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
 /// Words that statements with others inside begin with.
 const COMPOUND: [&str; 5] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE"];
-/// What makes a body look at tables, or at what only one server has.
+/// What makes a body change or lock tables, or look at what only one server has.
 const OUTSIDE: &[&str] = &[
-    "SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "CALL", "LOAD", "HANDLER", "PREPARE",
-    "EXECUTE", "TABLE", "CREATE", "ALTER", "DROP", "TRUNCATE", "SONAME",
+    "LOCK", "INSERT", "REPLACE", "UPDATE", "DELETE", "CALL", "LOAD", "OUTFILE", "DUMPFILE",
+    "PREPARE", "EXECUTE", "TABLE", "CREATE", "ALTER", "DROP", "TRUNCATE", "SONAME",
 ];
 
 /// Where the word FUNCTION or PROCEDURE stands, if it is such a statement.
@@ -177,31 +182,59 @@ pub(super) fn recognise(
     let (first, last) = (tokens.get(at), tokens.last());
     let text = first.zip(last).map(|(first, last)| first.span.range().start..last.span.range().end);
     let text = text.unwrap_or_default();
-    match routine {
-        Routine::Function => looks_at_nothing(tokens, cursor.index, "function")?,
+    let uses = match routine {
+        Routine::Function => Some(Box::new(uses_of(tokens, cursor.index, &name.database)?)),
         // What sessions cannot run is said when it is made.
         Routine::Procedure => {
             procedure::read(tokens.sql.get(text.clone()).unwrap_or_default(), tokens.mode)?;
+            None
         }
-    }
-    Ok(RoutineStatement::Create { routine, name, if_not_exists, text })
+    };
+    Ok(RoutineStatement::Create { routine, name, if_not_exists, text, uses })
 }
 
-/// Refuses what looks at tables, or at a session: servers know the proxy's alone.
-pub(super) fn looks_at_nothing(
-    tokens: &Tokens<'_>,
-    from: usize,
-    what: &str,
-) -> Result<(), Refusal> {
-    // A SELECT of expressions alone is one.
-    let reads = (from..tokens.len()).any(|index| tokens.is_keyword(index, "FROM"));
-    let outside = (from..tokens.len()).find(|index| {
-        if !reads && tokens.is_keyword(*index, "SELECT") {
-            return false;
+/// What a function uses whose parameters begin with this token.
+fn uses_of(tokens: &Tokens<'_>, from: usize, database: &str) -> Result<Uses, Refusal> {
+    changes_nothing(tokens, from, "function")?;
+    let uses = called::uses(&Pieces::from_tokens(tokens), database);
+    match uses.tables.iter().find(|(database, _)| is_system_schema(database)) {
+        Some((database, _)) => Err(Refusal::not_supported(
+            format!("the function reads {database}, and would see that of one server"),
+            "let a procedure do it",
+        )),
+        None => Ok(uses),
+    }
+}
+
+/// Refuses the body of a trigger that looks at more than its row.
+pub(super) fn looks_at_nothing(tokens: &Tokens<'_>) -> Result<(), Refusal> {
+    changes_nothing(tokens, 0, "trigger")?;
+    match places::tables(&Pieces::from_tokens(tokens)).is_empty() {
+        true => Ok(()),
+        false => Err(Refusal::not_supported(
+            "the trigger's body has SELECT, and would see the tables of one shard",
+            "let a procedure do it, or the application",
+        )),
+    }
+}
+
+/// Refuses what changes or locks rows, or looks at a session: servers know the proxy's alone.
+fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), Refusal> {
+    let outside = (from..tokens.len()).find(|&index| {
+        let is = |words: &[&str]| words.iter().any(|word| tokens.is_keyword(index, word));
+        match tokens.kind(index + 1) {
+            // INSERT(), REPLACE() and TRUNCATE() are functions.
+            Some(TokenKind::LeftParen) => {
+                is(&["UPDATE", "MATCH", "NEXTVAL", "LASTVAL", "SETVAL", "LOAD_FILE"])
+            }
+            _ if is(&["FOR"]) => {
+                ["SHARE", "SYSTEM_TIME"].iter().any(|word| tokens.is_keyword(index + 1, word))
+                    || tokens.is_keyword(index.wrapping_sub(1), "VALUE")
+            }
+            // That of errors is none.
+            _ if is(&["HANDLER"]) => !tokens.is_keyword(index + 1, "FOR"),
+            _ => is(OUTSIDE),
         }
-        // INSERT() and REPLACE() are functions.
-        tokens.kind(index + 1) != Some(TokenKind::LeftParen)
-            && OUTSIDE.iter().any(|word| tokens.is_keyword(*index, word))
     });
     if let Some(index) = outside {
         let word = String::from_utf8_lossy(tokens.text(index)).to_uppercase();
@@ -270,9 +303,11 @@ mod tests {
     }
 
     #[test]
-    fn those_that_look_at_tables_are_refused() {
+    fn those_that_change_tables_are_refused() {
         for body in [
-            "RETURN (SELECT 1 FROM t)",
+            "RETURN (SELECT 1 FROM t FOR UPDATE)",
+            "RETURN (SELECT (1) FROM mysql.user)",
+            "RETURN NEXT VALUE FOR s",
             "BEGIN INSERT INTO t VALUES (1); RETURN 1; END",
             "SONAME 'x.so'",
         ] {

@@ -105,7 +105,7 @@ pub(super) fn recognise(
     // A dump of a shard has it as the server does.
     let body = plain(&body).into_owned();
     let inner = Lexer::tokenize(body.as_bytes(), tokens.mode)?;
-    routine::looks_at_nothing(&inner, 0, "trigger")?;
+    routine::looks_at_nothing(&inner)?;
     let unsteady = functions::volatile(&Pieces::from_tokens(&inner));
     let assigned = assigned(&inner);
     Ok(TriggerStatement::Create { name, table, if_not_exists, event, assigned, unsteady, body })

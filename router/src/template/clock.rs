@@ -1,6 +1,6 @@
 //! Whether what a statement does may depend on the time at which a server begins it.
 
-use super::{BindInput, Template};
+use super::{BindInput, Form, Template};
 use crate::{parse::Pieces, planner::functions};
 use shardline_model::catalog::Column;
 
@@ -11,7 +11,9 @@ impl Template {
             let written = self.touching().written.iter();
             let mut written =
                 written.filter_map(|name| input.catalog.table(&name.database, &name.table));
-            written.any(|table| table.columns.iter().any(may_take_time))
+            // A stored function may ask too.
+            matches!(&self.form, Form::Read(read) if read.is_indivisible)
+                || written.any(|table| table.columns.iter().any(may_take_time))
                 || Pieces::of(input.sql, self.mode)
                     .is_ok_and(|pieces| functions::reads_clock(&pieces))
         })

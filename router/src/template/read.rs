@@ -22,6 +22,7 @@ impl Template {
         let pieces = editor.pieces().ok()?;
         let steady = scatter.merge.limit.is_none()
             && scatter.merge.offset == 0
+            && !form.is_indivisible
             && !form.traits.locks
             && !form.traits.assigns_variables
             && functions::volatile(&pieces).is_none()
@@ -60,6 +61,8 @@ impl Template {
         editor: &Editor<'_>,
     ) -> Result<Plan, BindError> {
         let shards = match form.route.destination(&values, input.catalog) {
+            // The connection that has the session's locks is not in its transaction.
+            _ if form.traits.locks_names => BTreeSet::new(),
             Destination::One(shard) => {
                 return editor.plan_single(Target::Shard(shard), form.traits, InsertId::None);
             }
@@ -79,19 +82,15 @@ impl Template {
             Err(BindError::Refused(refusal)) if refusal.is_of_shards() => refusal,
             bound => return bound,
         };
-        if let Ok(scatter) = &form.scatter
-            && let Some(compute) = grouped::bind(scatter, form.traits, editor)
-        {
-            return Ok(Plan::Compute(Box::new(compute)));
-        }
-        if form.scatter.is_err()
-            && let Some(compute) = derived::bind(form, input, editor)
-        {
-            return Ok(Plan::Compute(Box::new(compute)));
-        }
-        if form.scatter.is_err()
-            && let Some(plan) = union::bind(form, editor)
-        {
+        let computed = |compute| Plan::Compute(Box::new(compute));
+        let in_parts = match &form.scatter {
+            _ if form.is_indivisible => None,
+            Ok(scatter) => grouped::bind(scatter, form.traits, editor).map(computed),
+            Err(_) => derived::bind(form, input, editor)
+                .map(computed)
+                .or_else(|| union::bind(form, editor)),
+        };
+        if let Some(plan) = in_parts {
             return Ok(plan);
         }
         let limit = input.session.select_limit;

@@ -23,11 +23,11 @@ SELECT SUM(DISTINCT v), AVG(DISTINCT v) FROM dv;
 SELECT SUM(DISTINCT e), AVG(DISTINCT e), SUM(DISTINCT s), SUM(DISTINCT bits), AVG(DISTINCT bits) FROM dv;
 #! loose
 SELECT SUM(DISTINCT da), AVG(DISTINCT da) FROM dv;
-#! refused loose
+#! loose
 SELECT SUM(DISTINCT dt), AVG(DISTINCT ti) FROM dv;
-#! refused loose
+#! loose
 SELECT SUM(DISTINCT TIMESTAMP(dt)) FROM dv;
-#! refused loose
+#! loose
 SELECT COUNT(DISTINCT n), MIN(bits) FROM dv;
 #! loose
 SELECT COUNT(DISTINCT n, g), COUNT(DISTINCT v, w), COUNT(DISTINCT g, v, e) FROM dv;

@@ -107,7 +107,7 @@ SELECT * FROM ki WHERE 5.0 <=> id;
 SELECT * FROM ki WHERE id = (5);
 #! loose unordered
 SELECT * FROM ki WHERE (id) = ((5));
-#! loose unordered refused
+#! loose unordered
 SELECT * FROM ki WHERE id = (SELECT 5);
 #! loose unordered
 SELECT * FROM ki WHERE id LIKE '5';
@@ -249,7 +249,7 @@ SELECT * FROM kt WHERE id = '24-01-07';
 SELECT * FROM kt WHERE id = 240107;
 #! loose unordered
 SELECT * FROM kt WHERE id = DATE '2024-01-07';
-#! loose unordered refused
+#! loose unordered
 SELECT * FROM kt WHERE id = {d '2024-01-07'};
 #! loose unordered
 SELECT * FROM kt WHERE id = '2024-01-07 00:00:00';

@@ -76,7 +76,6 @@ SELECT a.id, b.n FROM s a JOIN t b ON a.id = b.id ORDER BY a.id, b.n;
 SELECT a.id, b.n FROM s a LEFT JOIN t b ON a.id = b.id ORDER BY a.id, b.n;
 SELECT a.id, b.id FROM s a RIGHT JOIN t b ON a.id = b.id ORDER BY b.id, b.n;
 SELECT * FROM s JOIN t USING (id) ORDER BY id, n;
-#! refused
 SELECT id, n, v FROM s NATURAL JOIN t ORDER BY id, n;
 SELECT s.*, br.name FROM s, br WHERE br.n = s.a ORDER BY s.id;
 SELECT s.id, t.n, br.code FROM s JOIN t ON t.id = s.id JOIN br ON br.n = t.n ORDER BY s.id, t.n;
@@ -156,27 +155,27 @@ SELECT SQL_NO_CACHE id FROM s ORDER BY id;
 SELECT HIGH_PRIORITY id FROM s ORDER BY id LIMIT 2;
 #! loose
 SELECT COUNT(DISTINCT a) FROM s;
-#! refused unordered
+#! unordered
 SELECT a, COUNT(*) FROM s GROUP BY a HAVING COUNT(*) > 1;
-#! refused unordered
+#! unordered
 SELECT id FROM s WHERE id IN (SELECT id FROM t);
-#! refused unordered
+#! unordered
 SELECT SUM(a) / COUNT(*) FROM s;
-#! refused unordered
+#! unordered
 SELECT a FROM s UNION SELECT b FROM s;
-#! refused unordered
+#! unordered
 SELECT a, COUNT(*) FROM s GROUP BY a WITH ROLLUP;
-#! refused unordered
+#! unordered
 SELECT id, ROW_NUMBER() OVER (ORDER BY id) FROM s;
-#! refused unordered
+#! unordered
 SELECT s.id, one.v FROM s JOIN one ON one.id = s.id;
-#! refused unordered
+#! unordered
 SELECT br.code, s.id FROM br LEFT JOIN s ON s.a = br.n;
-#! refused unordered
+#! unordered
 SELECT GROUP_CONCAT(v ORDER BY id) FROM s;
-#! refused unordered
+#! unordered
 SELECT * FROM (SELECT a, COUNT(*) c FROM s GROUP BY a) x WHERE c > 1;
-#! refused unordered
+#! unordered
 SELECT BIT_OR(a), STD(a), VARIANCE(a) FROM s;
-#! refused unordered
+#! unordered
 (SELECT id FROM s) ORDER BY id;

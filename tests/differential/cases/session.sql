@@ -61,7 +61,6 @@ SET lc_time_names = 'de_DE';
 SELECT DAYNAME('2024-01-07'), MONTHNAME('2024-03-01');
 SET lc_time_names = DEFAULT;
 SET div_precision_increment = 8;
-#! refused
 SELECT 1 / 3, AVG(a) FROM sess WHERE id > 2;
 SET div_precision_increment = DEFAULT;
 SELECT 1 / 3;

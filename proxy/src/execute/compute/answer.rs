@@ -71,6 +71,10 @@ impl Session {
         self.client.flush(&self.registration.kill).await?;
         self.note_result(InsertId::None, &end);
         if failed {
+            if run.traits.assigns_variables {
+                let state = self.unsure_of_variables(self.state_alone(), run.outgoing.sql());
+                scratch.connection.note_applied(state);
+            }
             return Err(Failure::Answered);
         }
         let connection = &mut scratch.connection;
@@ -80,7 +84,7 @@ impl Session {
         if run.traits.assigns_variables {
             let read = self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await;
             // The connection is taken to have what the session has, and it has not all of it.
-            scratch.connection.poison();
+            scratch.connection.note_applied(self.state_alone());
             return read;
         }
         Ok(())

@@ -4,16 +4,26 @@
 /// What the definition's last line begins with.
 const OPTIONS: &str = ") ";
 const VERSIONING: &str = " WITH SYSTEM VERSIONING";
+const PERIOD: &str = "PERIOD FOR SYSTEM_TIME ";
+const MOMENT: &str = " NOT NULL DEFAULT 0";
+/// What columns of such a table say, and what those of others do.
+const OF_VERSIONS: [(&str, &str); 3] = [
+    (" GENERATED ALWAYS AS ROW START", MOMENT),
+    (" GENERATED ALWAYS AS ROW END", MOMENT),
+    (" WITHOUT SYSTEM VERSIONING", ""),
+];
 
 /// The statement that makes a temporary table `full_name` like the one of which `shown` is SHOW
 /// CREATE TABLE, which writes each column and key on a line of its own. None when it is no table.
-pub(super) fn temporary(shown: &str, full_name: &str) -> Option<String> {
+/// With `has_periods` it takes all versions of its rows.
+pub(super) fn temporary(shown: &str, full_name: &str, has_periods: bool) -> Option<String> {
     let mut lines = shown.lines();
     let first = lines.next()?;
     if !first.starts_with("CREATE TABLE ") || !first.ends_with(" (") {
         return None;
     }
-    let mut parts: Vec<&str> = Vec::new();
+    let adds_period = has_periods && shown.contains(VERSIONING) && !shown.contains(PERIOD);
+    let mut parts: Vec<String> = Vec::new();
     let options = loop {
         let line = lines.next()?;
         if line.starts_with(OPTIONS) {
@@ -21,10 +31,22 @@ pub(super) fn temporary(shown: &str, full_name: &str) -> Option<String> {
         }
         let part = line.trim_start().trim_end_matches(',');
         let foreign = part.starts_with("CONSTRAINT ") && part.contains(" FOREIGN KEY (");
-        if !part.starts_with("FULLTEXT KEY ") && !foreign {
-            parts.push(part);
+        if part.starts_with("FULLTEXT KEY ") || part.starts_with(PERIOD) || foreign {
+            continue;
         }
+        let mut part =
+            OF_VERSIONS.iter().fold(part.to_owned(), |part, (old, new)| part.replace(old, new));
+        if adds_period && (part.starts_with("PRIMARY KEY ") || part.starts_with("UNIQUE KEY ")) {
+            let columns = part.split(" COMMENT '").next()?;
+            part.insert_str(columns.rfind(')')?, ",row_end");
+        }
+        parts.push(part);
     };
+    if adds_period {
+        parts.extend(
+            ["row_start", "row_end"].map(|name| format!("{name} timestamp(6){MOMENT} INVISIBLE")),
+        );
+    }
     let options = options.replace(VERSIONING, "");
     Some(format!("CREATE TEMPORARY TABLE {full_name} ({}{options}", parts.join(",")))
 }
@@ -43,8 +65,8 @@ mod tests {
         let expected = "CREATE TEMPORARY TABLE `d`.`a b` (`id` int(11) NOT NULL AUTO_INCREMENT,`t` \
              text DEFAULT NULL COMMENT ') ENGINE\\n',PRIMARY KEY (`id`),CONSTRAINT `k` CHECK (`id` > \
              0)) ENGINE=InnoDB AUTO_INCREMENT=7 DEFAULT CHARSET=utf8mb4";
-        assert_eq!(temporary(shown, "`d`.`a b`").as_deref(), Some(expected));
-        assert_eq!(temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`"), None);
-        assert_eq!(temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`"), None);
+        assert_eq!(temporary(shown, "`d`.`a b`", false).as_deref(), Some(expected));
+        assert_eq!(temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`", false), None);
+        assert_eq!(temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`", false), None);
     }
 }

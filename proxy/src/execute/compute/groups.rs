@@ -68,6 +68,7 @@ impl Session {
         let columns = definitions.iter().map(column).collect();
         let fetch = Fetch {
             table: groups.table.clone(),
+            stand_in: Default::default(),
             whole: Whole::Nowhere,
             shown: Vec::new(),
             columns,

@@ -245,6 +245,7 @@ mod tests {
         let column = |name: &str| FetchColumn { name: name.into(), carried: Carried::Number };
         Fetch {
             table: TableName { database: "d".into(), table: "t".into() },
+            stand_in: Default::default(),
             whole: Whole::Nowhere,
             shown: Vec::new(),
             columns: vec![column("k"), column("o")],

@@ -48,7 +48,10 @@ impl Session {
     ) -> Result<(), Failure> {
         let shared = self.shared.clone();
         let _turn = self.turn_to_compute(&shared).await?;
-        let mut again = shards.len() > 1;
+        if let Some(home) = plan.home.filter(|_| run.traits.locks_names) {
+            return Box::pin(self.compute_with_locks(home, plan, run)).await;
+        }
+        let mut again = shards.len() > 1 && !plan.stays_home;
         loop {
             let mut scratch = self.open_scratch(plan, shards.clone()).await?;
             let answered = self.compute_on(&mut scratch, plan, run).await;
@@ -67,6 +70,31 @@ impl Session {
             }
             return answered;
         }
+    }
+
+    /// The same on the connection that has the session's named locks.
+    async fn compute_with_locks(
+        &mut self,
+        home: ShardId,
+        plan: &Compute,
+        run: SingleRun<'_>,
+    ) -> Result<(), Failure> {
+        let had_locks = self.named_locks.is_any();
+        let connection = self.connection_of_locks(home).await?;
+        let mut scratch = Scratch::new(connection, &self.shared.config.limits);
+        let mut answered = scratch.prepare_to_fill(plan, &self.state).await;
+        if answered.is_ok() {
+            answered = self.compute_on(&mut scratch, plan, run).await;
+        }
+        if matches!(answered, Ok(()) | Err(Failure::Answered)) {
+            self.named_locks.keep_unknown(scratch.into_connection().await);
+        } else {
+            scratch.give_up();
+            if had_locks {
+                self.named_locks.keep_unknown(None);
+            }
+        }
+        answered
     }
 
     async fn compute_on(
@@ -114,7 +142,9 @@ impl Session {
             shards.rotate_left(first);
         }
         let catalog = self.in_use.clone().unwrap_or_else(|| self.catalog());
-        shards.retain(|shard| !catalog.is_joining(*shard));
+        shards.retain(|shard| {
+            !catalog.is_joining(*shard) && (!plan.stays_home || plan.home == Some(*shard))
+        });
         shards.sort_by_key(|shard| (plan.home != Some(*shard), !catalog.is_computing(*shard)));
         let mut unreachable = SqlError::no_shards();
         for shard in shards {
@@ -197,7 +227,7 @@ impl Session {
         let there = there.map(|one| is_there(one) && !self.is_temporary(&one.1.table));
         let there: Vec<bool> = there.collect();
         let plain: Vec<bool> = (0..there.len()).map(|place| !order.has(place)).collect();
-        for (place, fetch) in plan.fetches.iter().enumerate().filter(|(place, _)| !there[*place]) {
+        for (place, fetch) in in_making_order(plan).filter(|(place, _)| !there[*place]) {
             let many = order.expected(place) >= MANY_ROWS;
             self.make_stand_in(fetch, scratch, many).await?;
         }
@@ -243,4 +273,11 @@ impl Session {
             None => scratch.make_table(fetch, many).await,
         }
     }
+}
+
+/// Its fetches with their places; first those that are made like a real table which another one is going to hide.
+pub(super) fn in_making_order(plan: &Compute) -> impl Iterator<Item = (usize, &Fetch)> {
+    let mut fetches: Vec<_> = plan.fetches.iter().enumerate().collect();
+    fetches.sort_by_key(|(_, fetch)| fetch.stand_in.of.is_none());
+    fetches.into_iter()
 }

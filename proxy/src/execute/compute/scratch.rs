@@ -107,7 +107,11 @@ impl Scratch {
         groups: &Groups,
         session: &SessionState,
     ) -> Result<(), Failure> {
-        self.apply(session).await?;
+        let mut making = session.clone();
+        for name in ["transaction_read_only", "default_tmp_storage_engine"] {
+            making.set_variable_default(name);
+        }
+        self.apply(&making).await?;
         let made = self.connection.query_ok(&groups.make).await;
         made.map_err(|error| self.failure(error))?;
         self.tables.push(full_name(&groups.table));
@@ -195,12 +199,18 @@ impl Scratch {
         many: bool,
     ) -> Result<(), Failure> {
         let full = full_name(&fetch.table);
+        let real = full_name(fetch.stand_in.of.as_ref().unwrap_or(&fetch.table));
+        if fetch.stand_in.has_periods {
+            let why = SqlError::internal(format!("the definition of {real} cannot be read"));
+            self.make_otherwise(&real, fetch, why).await?;
+            return self.made(fetch, full).await;
+        }
         let aside = TableName {
             database: fetch.table.database.clone(),
             table: format!("_shardline_scratch_{}", self.tables.len()),
         };
         let aside = full_name(&aside);
-        let make = format!("CREATE TEMPORARY TABLE {aside} LIKE {full}");
+        let make = format!("CREATE TEMPORARY TABLE {aside} LIKE {real}");
         match self.connection.query_ok(make.as_bytes()).await {
             Ok(_) => {
                 let useless = match &fetch.sought {
@@ -215,7 +225,7 @@ impl Scratch {
                 }
             }
             Err(BackendError::Server { error, .. }) => {
-                let made = self.make_otherwise(&full, server_error(&error)).await;
+                let made = self.make_otherwise(&real, fetch, server_error(&error)).await;
                 made.map_err(|failure| uncopied(&fetch.table, failure))?;
             }
             Err(error) => return Err(self.failure(error)),
@@ -286,6 +296,9 @@ impl Scratch {
 
     async fn made(&mut self, fetch: &Fetch, full: String) -> Result<(), Failure> {
         self.tables.push(full.clone());
+        for column in &fetch.stand_in.searches {
+            self.run(&format!("ALTER TABLE {full} ADD {column} DOUBLE INVISIBLE")).await?;
+        }
         if !fetch.unkeyed.is_empty() {
             let key = |name: &String| match name.as_str() {
                 "PRIMARY" => "DROP PRIMARY KEY".to_owned(),
@@ -358,13 +371,20 @@ impl Scratch {
     }
 
     /// Makes a table that cannot be made as it is; `why` says that.
-    async fn make_otherwise(&mut self, full: &str, why: SqlError) -> Result<(), Failure> {
-        let show = format!("SHOW CREATE TABLE {full}");
+    async fn make_otherwise(
+        &mut self,
+        real: &str,
+        fetch: &Fetch,
+        why: SqlError,
+    ) -> Result<(), Failure> {
+        let show = format!("SHOW CREATE TABLE {real}");
         let answer = self.connection.query_rows(show.as_bytes(), TextLimits::default()).await;
         let rows = answer.map_err(|error| self.failure(error))?.rows;
         let shown = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
         let shown = shown.as_deref().and_then(|text| std::str::from_utf8(text).ok());
-        match shown.and_then(|shown| definition::temporary(shown, full)) {
+        match shown.and_then(|shown| {
+            definition::temporary(shown, &full_name(&fetch.table), fetch.stand_in.has_periods)
+        }) {
             Some(make) => self.run(&make).await,
             None => Err(why.into()),
         }
@@ -389,16 +409,23 @@ impl Scratch {
     }
 
     /// Takes the tables away, so that the connection may serve others.
-    pub(in crate::execute) async fn clear(mut self) {
+    pub(in crate::execute) async fn clear(self) {
+        drop(self.into_connection().await);
+    }
+
+    /// The same; None where the connection is closed instead.
+    pub(super) async fn into_connection(mut self) -> Option<PooledConnection> {
         if !self.tables.is_empty() {
             let drop = format!("DROP TEMPORARY TABLE {}", self.tables.join(","));
             let dropped: Result<_, BackendError> = self.connection.query_ok(drop.as_bytes()).await;
             if let Err(error) = dropped {
                 tracing::debug!(%error, "cannot drop temporary tables; their connection is closed");
-                return self.give_up();
+                self.give_up();
+                return None;
             }
         }
         self.connection.set_scratch(false);
+        Some(self.connection)
     }
 
     /// Closes the connection.

@@ -107,7 +107,8 @@ impl Session {
         range: Option<Range<u64>>,
         end: &End,
     ) -> Result<InsertId, Failure> {
-        let Some((outcome, ids)) = filled(plan) else { return Ok(InsertId::None) };
+        // Without generated ids, one that the server tells is that of LAST_INSERT_ID(expr).
+        let Some((outcome, ids)) = filled(plan) else { return Ok(InsertId::FromServer) };
         let range = range.unwrap_or(0..0);
         let sql = ids.given.replace("{first}", &range.start.to_string());
         let sql = sql.replace("{end}", &range.end.to_string());

@@ -112,7 +112,7 @@ impl Session {
         plan: &Rehearsal,
         run: &SingleRun<'_>,
     ) -> Result<Rehearsed, Failure> {
-        for fetch in &plan.compute.fetches {
+        for (_, fetch) in super::compute::in_making_order(&plan.compute) {
             self.make_stand_in(fetch, scratch, false).await?;
         }
         for fetch in &plan.compute.fetches {
@@ -133,6 +133,9 @@ impl Session {
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.number_rows(scratch, plan, &run).await?;
+        // Nothing but temporary tables may be written, and a sequence.
+        let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
+        scratch.run(&format!("START TRANSACTION READ {access}")).await?;
         let forwarded = self.forward_rehearsed(scratch, &run).await?;
         let capabilities = scratch.connection.capabilities();
         if forwarded.end.warnings > 0 {
@@ -156,14 +159,12 @@ impl Session {
         Ok(state)
     }
 
-    /// Runs the statement where only temporary tables can be written, and forwards all of its
-    /// answer but the end.
+    /// Runs the statement, and forwards all of its answer but the end.
     async fn forward_rehearsed(
         &mut self,
         scratch: &mut Scratch,
         run: &SingleRun<'_>,
     ) -> Result<Forwarded, Failure> {
-        scratch.run("START TRANSACTION READ ONLY").await?;
         let state = self.rehearsing_state()?;
         let sent = answer::send(scratch, &state, run).await;
         sent.map_err(|failure| scratch.failure(failure))?;

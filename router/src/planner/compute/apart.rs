@@ -1,7 +1,7 @@
 //! A statement that names each of its tables once, for MySQL, which reads a temporary table no more often. Further
 //! references get copies of the table; those to a query of WITH get a copy of the query, over copies of its tables.
 
-use super::{Brought, ComputeForm};
+use super::{Brought, Choice, ComputeForm, Lock};
 use crate::{
     bind::Facts,
     parse::{Pieces, piece_of},
@@ -59,11 +59,18 @@ impl Names {
             && facts.instances.iter().all(|instance| !instance.is_hidden)
             && statement.visit(&mut finder).is_continue();
         let mut names = if copies_queries { finder.found } else { Self::default() };
-        let named = facts.instances.iter().filter(|instance| !instance.is_hidden);
+        let named = facts
+            .instances
+            .iter()
+            .filter(|one| !one.is_hidden && Choice::of(pieces, one).is_none());
         names.references.extend(named.filter_map(|instance| {
             let id = instance.table.as_ref()?.id;
             Some(Reference {
-                to: Named::Table(tables.iter().position(|brought| brought.table.id == id)?),
+                to: Named::Table(
+                    tables
+                        .iter()
+                        .position(|brought| brought.table.id == id && brought.choice.is_none())?,
+                ),
                 pieces: instance.pieces.clone(),
                 name: (!instance.aliased).then(|| instance.name.clone()),
             })
@@ -121,9 +128,19 @@ impl Visitor for Finder<'_> {
 impl ComputeForm {
     /// The statement with names of their own for what it names again; None where it names nothing again.
     pub(super) fn apart(&self, editor: &Editor<'_>) -> Result<Option<Apart>, Refusal> {
-        let mut copier =
-            Copier { form: self, editor, edits: Vec::new(), copies: Vec::new(), queries: 0 };
-        let mut seen = BTreeSet::new();
+        let mut copier = Copier {
+            form: self,
+            editor,
+            edits: self.edits.clone(),
+            copies: Vec::new(),
+            queries: 0,
+        };
+        // A stored function reads the table of that name.
+        let is_taken = |table: &usize| {
+            self.tables[*table].is_called && self.tables[*table].lock != Some(Lock::Update)
+        };
+        let mut seen: BTreeSet<_> =
+            (0..self.tables.len()).filter(is_taken).map(Named::Table).collect();
         for reference in &self.names.references {
             if !self.names.is_recursion(reference) && !seen.insert(reference.to) {
                 let copy = copier.copy(reference.to)?;
@@ -134,7 +151,7 @@ impl ComputeForm {
         if copies.is_empty() {
             return Ok(None);
         }
-        match editor.single(edits, false)? {
+        match editor.single(edits, self.replaces_parameter)? {
             ShardSql::Edited { sql, .. } => Ok(Some(Apart { sql, copies })),
             ShardSql::Unchanged => Ok(None),
         }
@@ -189,7 +206,7 @@ impl Copier<'_> {
             ));
         }
         let (name, names) = (format!("`_shardline_with_{}`", self.queries), &self.form.names);
-        let mut edits = Vec::new();
+        let mut edits = self.form.edits.clone();
         for reference in names.references.iter().filter(|one| query.contains(&one.pieces.start)) {
             let copy =
                 if names.is_recursion(reference) { name.clone() } else { self.copy(reference.to)? };

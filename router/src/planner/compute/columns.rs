@@ -15,17 +15,17 @@ use shardline_model::{
 use std::collections::BTreeSet;
 
 /// What a statement's words say about columns.
-#[derive(Debug)]
-pub(super) struct Needed {
+#[derive(Debug, Default)]
+pub(crate) struct Needed {
     /// A star or NATURAL stands somewhere, or a name of other letters than ASCII: servers take
     /// some of them for each other.
-    all: bool,
+    pub(crate) all: bool,
     /// Every name in it, in lower case: one of them may be a column.
-    names: BTreeSet<String>,
+    pub(crate) names: BTreeSet<String>,
 }
 
 impl Needed {
-    pub(super) fn of(pieces: &Pieces<'_>) -> Self {
+    pub(crate) fn of(pieces: &Pieces<'_>) -> Self {
         let star = |index: usize| {
             let Some(before) = index.checked_sub(1) else { return false };
             // Of `EXISTS (SELECT * ..` nobody sees a column.
@@ -158,7 +158,7 @@ pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String 
         // As text it would be rounded to six digits; as a sum the zero would lose its sign.
         "float" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
-        "timestamp" => format!("UNIX_TIMESTAMP({quoted})"),
+        _ if column.carried == Carried::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
         // Text in the column's own character set, whatever the session's is.
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             format!("CAST({quoted} AS BINARY)")

@@ -3,7 +3,7 @@
 
 use super::{Brought, ComputeForm, Lock, Reference, columns, render::Written};
 use crate::{
-    plan::{Among, Fetch, Portion, ShardStatement, Sought, Source, TableName, Whole},
+    plan::{Among, Fetch, Portion, ShardStatement, Sought, Source, StandIn, TableName, Whole},
     route::Reach,
 };
 use shardline_model::{
@@ -34,9 +34,17 @@ impl Fetching<'_> {
         let Table { database, name, columns, kind, .. } = brought.table.as_ref();
         let shown = columns.iter().filter(|column| !column.invisible);
         let references: Vec<&Reference> = brought.references.iter().collect();
+        let real = TableName { database: database.clone(), table: name.clone() };
+        let renamed = brought.choice.as_ref().and_then(|choice| choice.renamed.clone());
         Fetch {
-            table: TableName { database: database.clone(), table: name.clone() },
+            stand_in: StandIn {
+                of: renamed.is_some().then(|| real.clone()),
+                has_periods: brought.has_periods,
+                searches: brought.searches.iter().map(|one| one.column.clone()).collect(),
+            },
+            table: renamed.unwrap_or(real),
             whole: match kind {
+                _ if brought.choice.is_some() || !brought.searches.is_empty() => Whole::Nowhere,
                 TableKind::Sharded(_) => Whole::Nowhere,
                 TableKind::Single { shard } => Whole::On(*shard),
                 TableKind::Broadcast => Whole::Everywhere,
@@ -122,12 +130,22 @@ impl Fetching<'_> {
         }
         for (number, column) in brought.columns.iter().enumerate() {
             sql.extend_from_slice(if number > 0 { b"," } else { b"" });
-            columns::select(&brought.table, column, &mut sql);
+            match brought.searches.iter().find(|search| search.column == column.name) {
+                Some(search) => {
+                    sql.extend_from_slice(
+                        format!("MATCH ({}) AGAINST (", search.within).as_bytes(),
+                    );
+                    sql.extend_from_slice(&self.written.texts[search.against]);
+                    sql.push(b')');
+                }
+                None => columns::select(&brought.table, column, &mut sql),
+            }
         }
         let from = format!(" FROM {}.{}", quote_identifier(database), quote_identifier(name));
         sql.extend_from_slice(from.as_bytes());
-        if let Some(partitions) = &brought.partitions {
-            sql.extend_from_slice(partitions.text.as_bytes());
+        if let Some(choice) = &brought.choice {
+            sql.push(b' ');
+            sql.extend_from_slice(&self.written.texts[choice.text]);
         }
         sql
     }
@@ -163,7 +181,10 @@ impl Fetching<'_> {
     /// What the rows meet that matter to any of these references; None when all may matter to one.
     fn condition(&self, brought: &Brought, references: &[&Reference]) -> Option<Vec<u8>> {
         if brought.whole && brought.references.is_empty() {
-            let met = self.met.as_ref().filter(|_| brought.lock == Some(Lock::Update));
+            let met = self
+                .met
+                .as_ref()
+                .filter(|_| brought.lock == Some(Lock::Update) && !brought.is_called);
             return met.map(|met| met.clone().into_bytes());
         }
         let mut either: Vec<Vec<u8>> = Vec::new();

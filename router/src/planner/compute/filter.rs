@@ -8,7 +8,7 @@ use crate::{
 };
 use sqlparser::ast::{
     BinaryOperator, DataType, DateTimeField, Expr, ExtractSyntax, Function, FunctionArg,
-    FunctionArgExpr, FunctionArguments, TimezoneInfo,
+    FunctionArgExpr, FunctionArguments, SearchModifier, TimezoneInfo,
 };
 
 /// Deepest nesting of a condition.
@@ -62,6 +62,8 @@ pub(super) enum Filter {
         of: Box<Filter>,
     },
     Call(&'static str, Vec<Filter>),
+    /// The call of MATCH, what is searched for, and how.
+    Match(Box<Filter>, Box<Filter>, &'static str),
     /// `EXTRACT(unit FROM value)`.
     Extract(&'static str, Box<Filter>),
     /// The column is among what a subquery gives, which has this number.
@@ -136,6 +138,7 @@ impl<'a> Reader<'a> {
                 let list = list.collect::<Option<Vec<_>>>()?;
                 Some(Filter::In { negated: *negated, of, list })
             }
+            search @ Expr::MatchAgainst { .. } => self.search(search),
             Expr::IsNull(of) => {
                 let of = Box::new(self.column(of)?);
                 Some(Filter::IsNull { negated: false, of })
@@ -151,6 +154,24 @@ impl<'a> Reader<'a> {
             }
             _ => None,
         }
+    }
+
+    fn search(&mut self, expr: &Expr) -> Option<Filter> {
+        let Expr::MatchAgainst { columns, match_value, opt_search_modifier } = expr else {
+            return None;
+        };
+        let mode = match opt_search_modifier {
+            None | Some(SearchModifier::InNaturalLanguageMode) => "",
+            Some(SearchModifier::InBooleanMode) => " IN BOOLEAN MODE",
+            Some(_) => return None,
+        };
+        let columns = columns.iter().map(|name| {
+            let parts = name.0.iter().map(|part| part.as_ident().cloned());
+            self.column(&Expr::CompoundIdentifier(parts.collect::<Option<_>>()?))
+        });
+        let call = Filter::Call("MATCH", columns.collect::<Option<_>>()?);
+        let against = self.value(&Expr::Value(match_value.clone()))?;
+        Some(Filter::Match(Box::new(call), Box::new(against), mode))
     }
 
     fn operand(&mut self, expr: &Expr, depth: usize) -> Option<Filter> {

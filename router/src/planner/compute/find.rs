@@ -154,7 +154,9 @@ impl<'a> Finder<'a> {
         }
         // It never breaks off.
         let _ = statement.visit(&mut finder);
-        if functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_some() {
+        if functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
+            || facts.called.is_some()
+        {
             finder.found.asked.clear();
         }
         finder.found
@@ -493,7 +495,7 @@ impl Finder<'_> {
         let plain = inside.clone().all(|scope| !facts.scopes[scope].opaque);
         let steady =
             functions::calls(self.pieces, chosen.pieces.clone(), functions::UNSTEADY).is_none();
-        if chosen.alone && there && plain && steady {
+        if chosen.alone && there && plain && steady && facts.called.is_none() {
             let number = self.found.subqueries.len();
             let filter = Filter::Subquery(chosen.column.column, number);
             self.found.subqueries.push(chosen.pieces);

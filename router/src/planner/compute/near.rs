@@ -27,7 +27,8 @@ pub(super) struct Near {
 impl Near {
     /// Those of one reference to a table.
     pub(super) fn of(facts: &Facts, found: &Found, instance: usize) -> Vec<Near> {
-        match facts.instances.len() <= TABLES_MAX {
+        // The partners would be those of now.
+        match facts.instances.len() <= TABLES_MAX && !facts.reads_past {
             true => Self::beside(facts, found, &mut vec![instance]),
             false => Vec::new(),
         }

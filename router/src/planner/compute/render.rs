@@ -8,8 +8,8 @@ use shardline_model::{catalog::Table, predicate::quote_identifier};
 /// What an execution has for its conditions.
 pub(super) struct Written<'a> {
     pub(super) values: &'a Values<'a>,
-    /// The texts of subqueries that [`Filter::Subquery`] counts.
-    pub(super) subqueries: &'a [Vec<u8>],
+    /// Those of [`super::ComputeForm::texts`].
+    pub(super) texts: &'a [Vec<u8>],
 }
 
 impl Filter {
@@ -77,13 +77,19 @@ impl Filter {
                 }
                 text.push(b')');
             }
+            Self::Match(columns, against, mode) => {
+                columns.write(table, written, text)?;
+                text.extend_from_slice(b" AGAINST (");
+                against.write(table, written, text)?;
+                text.extend_from_slice(format!("{mode})").as_bytes());
+            }
             Self::Extract(unit, of) => {
                 text.extend_from_slice(format!("EXTRACT({unit} FROM ").as_bytes());
                 of.write(table, written, text)?;
                 text.push(b')');
             }
             Self::Subquery(column, number) => {
-                let subquery = written.subqueries.get(*number)?;
+                let subquery = written.texts.get(*number)?;
                 text.push(b'(');
                 Self::Column(*column).write(table, written, text)?;
                 text.extend_from_slice(b" IN (");

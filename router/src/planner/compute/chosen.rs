@@ -1,0 +1,79 @@
+//! `PARTITION (..)` and `FOR SYSTEM_TIME ..`: a temporary table has neither, so that the shards choose the rows, and each
+//! such reference gets a table of its own.
+
+use super::{Brought, ComputeForm};
+use crate::{
+    bind::Instance,
+    parse::Pieces,
+    places,
+    plan::{Carried, FetchColumn, TableName},
+    planner::grouped::full_name,
+    splice::Edit,
+};
+use shardline_model::{catalog::Column, predicate::quote_identifier};
+use std::ops::Range;
+
+/// What one reference chooses.
+#[derive(Debug)]
+pub(super) struct Choice {
+    name: Range<usize>,
+    is_aliased: bool,
+    /// The place of the clause in [`ComputeForm::texts`].
+    pub(super) text: usize,
+    /// What its table is called where the real one's name is taken.
+    pub(super) renamed: Option<TableName>,
+}
+
+impl Choice {
+    pub(super) fn of(pieces: &Pieces<'_>, instance: &Instance) -> Option<Self> {
+        let (name, is_aliased) = (instance.pieces.clone(), instance.aliased);
+        let chooses = !places::choice(pieces, name.end).is_empty();
+        chooses.then_some(Self { name, is_aliased, text: 0, renamed: None })
+    }
+}
+
+impl ComputeForm {
+    pub(super) fn choose_on_shards(&mut self, pieces: &Pieces<'_>) {
+        let ids: Vec<_> = self.tables.iter().map(|brought| brought.table.id).collect();
+        for (number, brought) in self.tables.iter_mut().enumerate() {
+            brought.add_periods(pieces);
+            let (table, Some(choice)) = (&brought.table, &mut brought.choice) else { continue };
+            let clause = places::choice(pieces, choice.name.end);
+            choice.text = self.texts.len();
+            self.texts.push(clause.clone());
+            self.edits.push(Edit { pieces: clause, text: Vec::new() });
+            if ids.iter().filter(|id| **id == table.id).count() > 1 {
+                let name = TableName {
+                    database: table.database.clone(),
+                    table: format!("_shardline_chosen_{number}"),
+                };
+                let alias =
+                    if choice.is_aliased { String::new() } else { quote_identifier(&table.name) };
+                let text = format!("{} {alias}", full_name(&name)).into_bytes();
+                self.edits.push(Edit { pieces: choice.name.clone(), text });
+                choice.renamed = Some(name);
+            }
+        }
+    }
+}
+
+impl Brought {
+    /// The columns that say when a row was valid come too: the table's own two, or those that MariaDB hides.
+    fn add_periods(&mut self, pieces: &Pieces<'_>) {
+        // The catalog does not tell them from other generated ones, whose values a server passes over.
+        let may_be = |column: &&Column| column.generated && column.column_type == "timestamp(6)";
+        let mut names: Vec<&str> =
+            self.table.columns.iter().filter(may_be).map(|one| one.name.as_str()).collect();
+        let clause = self.choice.as_ref().map(|choice| places::choice(pieces, choice.name.end));
+        if names.len() < 2 || pieces.mode.server_version < 100_000 {
+            if !clause.is_some_and(|clause| places::reads_past(pieces, clause)) {
+                return;
+            }
+            names = vec!["row_start", "row_end"];
+        }
+        let column =
+            |name: &str| FetchColumn { name: name.to_owned(), carried: Carried::Timestamp };
+        self.columns.extend(names.into_iter().map(column));
+        (self.has_periods, self.complete) = (true, false);
+    }
+}

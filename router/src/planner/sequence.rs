@@ -1,0 +1,90 @@
+//! Calls of MariaDB's sequences. The last number that a session took is kept in a user variable, which follows the
+//! session from connection to connection.
+
+use crate::{
+    bind::find_table,
+    lexer::TokenKind,
+    parse::Pieces,
+    places,
+    planner::{functions, session_call::SessionCall},
+};
+use shardline_model::catalog::{Catalog, Table};
+use std::{ops::Range, sync::Arc};
+
+/// One call.
+pub(crate) struct Call {
+    pub(crate) pieces: Range<usize>,
+    name: Range<usize>,
+    verb: Verb,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Next,
+    Last,
+    Set,
+}
+
+/// All of a statement.
+pub(crate) fn calls(pieces: &Pieces<'_>) -> impl Iterator<Item = Call> {
+    let end = if functions::are_any(pieces) { pieces.len() } else { 0 };
+    (0..end).filter_map(|index| Call::at(pieces, index))
+}
+
+/// Whether a statement changes a sequence.
+pub(crate) fn is_changed(pieces: &Pieces<'_>) -> bool {
+    calls(pieces).any(|call| call.changes())
+}
+
+impl Call {
+    /// The one that begins with a piece.
+    pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
+        let among =
+            |words: &[(&str, Verb)]| Some(words.iter().find(|one| pieces.is_word(start, one.0))?.1);
+        if pieces.are_words(start + 1, &["VALUE", "FOR"]) {
+            let verb = among(&[("NEXT", Verb::Next), ("PREVIOUS", Verb::Last)])?;
+            let name = places::name_at(pieces, start + 3)?;
+            return Some(Self { pieces: start..name.end.min(pieces.len()), name, verb });
+        }
+        let verb =
+            among(&[("NEXTVAL", Verb::Next), ("LASTVAL", Verb::Last), ("SETVAL", Verb::Set)])?;
+        // MySQL has none, and stored functions of these names. MariaDB's versions begin with 10.
+        if !pieces.is(start + 1, TokenKind::LeftParen) || pieces.mode.server_version < 100_000 {
+            return None;
+        }
+        let end = pieces.behind_parenthesis(start + 1).min(pieces.len());
+        Some(Self { pieces: start..end, name: places::name_at(pieces, start + 2)?, verb })
+    }
+
+    pub(crate) fn changes(&self) -> bool {
+        self.verb != Verb::Last
+    }
+
+    pub(crate) fn sequence(
+        &self,
+        pieces: &Pieces<'_>,
+        catalog: &Catalog,
+        database: Option<&str>,
+    ) -> Option<Arc<Table>> {
+        let (database, name) = places::named(pieces, &self.name, database)?;
+        find_table(catalog, &database, &name)
+    }
+
+    /// What servers get in its place. Of a sequence that is not there they say so themselves.
+    pub(crate) fn written(
+        self,
+        pieces: &Pieces<'_>,
+        catalog: &Catalog,
+        database: Option<&str>,
+    ) -> Option<SessionCall> {
+        let variable =
+            format!("@`_shardline_last_{}`", self.sequence(pieces, catalog, database)?.id);
+        let name: Vec<u8> = self.name.flat_map(|at| pieces.text(at)).copied().collect();
+        let text = match self.verb {
+            Verb::Next => format!("({variable} := NEXTVAL({}))", String::from_utf8_lossy(&name)),
+            Verb::Last => format!("CAST({variable} AS SIGNED)"),
+            Verb::Set => return None,
+        };
+        Some(SessionCall::written(self.pieces, text))
+    }
+}

@@ -1,0 +1,200 @@
+//! Calls whose answer belongs to the client's session. Connections to shards are shared, so that servers get something
+//! else in their place.
+
+use crate::{
+    lexer::TokenKind,
+    parse::Pieces,
+    planner::{functions, named_lock, sequence},
+    template::{INSERT_ID_VARIABLE, SessionValues},
+};
+use shardline_model::catalog::Catalog;
+use std::ops::Range;
+
+/// A call that is replaced by the session's own value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SessionCall {
+    pub(crate) pieces: Range<usize>,
+    function: SessionFunction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum SessionFunction {
+    ConnectionId,
+    LastInsertId,
+    /// The same in a statement that may have set it.
+    NewInsertId,
+    ReleaseAllLocks,
+    /// The same for all sessions.
+    Written(Box<str>),
+    User,
+    CurrentUser,
+    CurrentRole,
+    FoundRows,
+    RowCount,
+    Warnings,
+    Errors,
+    ReadConsistency,
+    ReadFrom,
+    Socket,
+    Port,
+}
+
+impl SessionCall {
+    pub(crate) fn written(pieces: Range<usize>, text: impl Into<Box<str>>) -> Self {
+        Self { pieces, function: SessionFunction::Written(text.into()) }
+    }
+
+    /// The value as SQL.
+    pub(crate) fn text(&self, session: &SessionValues, no_escapes: bool) -> Vec<u8> {
+        let quoted = |value: &str| {
+            let mut text = Vec::new();
+            crate::splice::write_string(value.as_bytes(), no_escapes, &mut text);
+            text
+        };
+        // The same for BIGINT; -1 is 2^64 - 1 before the cast.
+        let signed = |number: u64| format!("CAST({number}|0 AS SIGNED)").into_bytes();
+        match &self.function {
+            SessionFunction::Written(text) => text.as_bytes().to_vec(),
+            SessionFunction::NewInsertId => {
+                format!("(IFNULL({INSERT_ID_VARIABLE}|0, {})|0)", session.last_insert_id)
+                    .into_bytes()
+            }
+            SessionFunction::ReleaseAllLocks => {
+                format!("(RELEASE_ALL_LOCKS() - {})", named_lock::signature(session.connection_id))
+                    .into_bytes()
+            }
+            SessionFunction::ConnectionId => session.connection_id.to_string().into_bytes(),
+            // `| 0` makes a small number the BIGINT UNSIGNED that the function has.
+            SessionFunction::LastInsertId => format!("({}|0)", session.last_insert_id).into_bytes(),
+            SessionFunction::User => quoted(&session.user),
+            SessionFunction::CurrentUser => quoted(&session.current_user),
+            SessionFunction::CurrentRole => match &session.current_role {
+                Some(role) => quoted(role),
+                None => b"CAST(NULL AS CHAR)".to_vec(),
+            },
+            SessionFunction::FoundRows => signed(session.found_rows),
+            SessionFunction::RowCount => signed(session.row_count.cast_unsigned()),
+            // Variables are said to take NULL.
+            SessionFunction::Warnings => {
+                format!("(IF(1,{},NULL)|0)", session.warnings).into_bytes()
+            }
+            SessionFunction::Errors => format!("(IF(1,{},NULL)|0)", session.errors).into_bytes(),
+            SessionFunction::ReadConsistency => quoted(session.read_consistency),
+            SessionFunction::ReadFrom => quoted(session.read_from),
+            SessionFunction::Socket => quoted(&session.socket),
+            SessionFunction::Port => format!("({}|0)", session.port).into_bytes(),
+        }
+    }
+}
+
+/// All calls of such functions.
+pub(crate) fn all(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Vec<SessionCall> {
+    if !functions::are_any(pieces) {
+        return Vec::new();
+    }
+    let mut calls: Vec<_> =
+        (0..pieces.len()).filter_map(|index| session_call(pieces, index)).collect();
+    // What a change of rows has set comes in its OK packet.
+    let is_query = pieces.is_any_word(0, &["SELECT", "WITH", "DO", "VALUES"])
+        || pieces.is(0, TokenKind::LeftParen);
+    let is_asked = calls.iter().any(|call| call.function == SessionFunction::LastInsertId);
+    if is_query
+        && functions::insert_ids(pieces).any(|start| is_asked || !is_whole_item(pieces, start))
+    {
+        for call in calls.iter_mut().filter(|call| call.function == SessionFunction::LastInsertId) {
+            call.function = SessionFunction::NewInsertId;
+        }
+        let before = format!("({INSERT_ID_VARIABLE} := LAST_INSERT_ID(");
+        calls.extend(
+            functions::insert_ids(pieces).flat_map(|start| around(pieces, start, &before, "))")),
+        );
+    }
+    for start in 0..pieces.len() {
+        if pieces.is(start + 1, TokenKind::LeftParen) && pieces.is_word(start, "IS_USED_LOCK") {
+            let [before, behind] = named_lock::around_holder();
+            calls.extend(around(pieces, start, &before, &behind));
+        }
+    }
+    calls
+        .extend(sequence::calls(pieces).filter_map(|call| call.written(pieces, catalog, database)));
+    calls
+}
+
+/// Other texts for all of a call but its arguments.
+fn around(pieces: &Pieces<'_>, start: usize, before: &str, behind: &str) -> Vec<SessionCall> {
+    let end = pieces.behind_parenthesis(start + 1);
+    if !pieces.is(end - 1, TokenKind::RightParen) {
+        return Vec::new();
+    }
+    vec![SessionCall::written(start..start + 2, before), SessionCall::written(end - 1..end, behind)]
+}
+
+/// Whether a call begins an item of SELECT or DO, so that each row evaluates it.
+fn is_whole_item(pieces: &Pieces<'_>, index: usize) -> bool {
+    let begins = index.checked_sub(1).is_some_and(|before| {
+        pieces.is(before, TokenKind::Comma) || pieces.is_any_word(before, &["SELECT", "DO"])
+    });
+    let count = |kind| (0..index).filter(|&before| pieces.is(before, kind)).count();
+    begins
+        && count(TokenKind::LeftParen) == count(TokenKind::RightParen)
+        && !(0..index).any(|before| pieces.is_any_word(before, &["FROM", "DISTINCT"]))
+        && !functions::has_into(pieces)
+}
+
+fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
+    let call = |length, function| Some(SessionCall { pieces: index..index + length, function });
+    if pieces.is(index, TokenKind::SystemVariable) {
+        let name = pieces.text(index).to_ascii_lowercase();
+        let scopes = [&b"@@session."[..], b"@@local.", b"@@"];
+        return match scopes.iter().find_map(|scope| name.strip_prefix(*scope))? {
+            b"last_insert_id" | b"identity" => call(1, SessionFunction::LastInsertId),
+            b"pseudo_thread_id" => call(1, SessionFunction::ConnectionId),
+            b"warning_count" => call(1, SessionFunction::Warnings),
+            b"error_count" => call(1, SessionFunction::Errors),
+            b"shardline_read_consistency" => call(1, SessionFunction::ReadConsistency),
+            b"shardline_read_from" => call(1, SessionFunction::ReadFrom),
+            // Clients on the same host look there for a faster way to the server.
+            b"socket" | b"global.socket" => call(1, SessionFunction::Socket),
+            b"port" | b"global.port" => call(1, SessionFunction::Port),
+            _ => None,
+        };
+    }
+    if !pieces.is(index, TokenKind::Word) {
+        return None;
+    }
+    let bare =
+        pieces.is(index + 1, TokenKind::LeftParen) && pieces.is(index + 2, TokenKind::RightParen);
+    let function = if pieces.is_word(index, "CONNECTION_ID") {
+        SessionFunction::ConnectionId
+    } else if pieces.is_word(index, "LAST_INSERT_ID") {
+        SessionFunction::LastInsertId
+    } else if pieces.is_any_word(index, &["USER", "SESSION_USER", "SYSTEM_USER"]) {
+        SessionFunction::User
+    } else if pieces.is_word(index, "CURRENT_USER") {
+        SessionFunction::CurrentUser
+    } else if pieces.is_word(index, "CURRENT_ROLE") {
+        SessionFunction::CurrentRole
+    } else if pieces.is_word(index, "FOUND_ROWS") {
+        SessionFunction::FoundRows
+    } else if pieces.is_word(index, "ROW_COUNT") {
+        SessionFunction::RowCount
+    } else if pieces.is_word(index, "RELEASE_ALL_LOCKS") {
+        SessionFunction::ReleaseAllLocks
+    } else {
+        return None;
+    };
+    match (bare, &function) {
+        (true, _) => call(3, function),
+        // It is a function without parentheses too.
+        (false, SessionFunction::CurrentUser) => call(1, function),
+        // So is this one on MariaDB, whose versions begin with 10.
+        (false, SessionFunction::CurrentRole) if pieces.mode.server_version >= 100_000 => {
+            call(1, function)
+        }
+        (false, _) => None,
+    }
+}

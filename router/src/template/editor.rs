@@ -1,0 +1,126 @@
+//! The texts that servers get for one execution of a template.
+
+use super::{BindError, BindInput, Form, Template};
+use crate::{
+    lexer::TokenKind,
+    parse::Pieces,
+    plan::{InsertId, Plan, Refusal, ShardSql, Single, Target, Traits},
+    planner::shape,
+    splice::{Edit, Splicer},
+};
+use std::ops::Range;
+
+/// What is written in another way where rows are brought to one server.
+const REWRITTEN: &[&str] = &["MATCH", "PARTITION", "SYSTEM_TIME"];
+
+/// The longest alias that servers take.
+const ALIAS_BYTES_MAX: usize = 255;
+
+/// An alias for a select item whose text changes, so that its column keeps its name.
+pub(crate) fn alias(pieces: &Pieces<'_>, item: &Range<usize>) -> Edit {
+    let bytes = pieces.start_of(item.start)..pieces.end_of(item.end);
+    let name = pieces.sql.get(bytes).unwrap_or_default();
+    let mut text = b"AS `".to_vec();
+    for &byte in name.iter().take(ALIAS_BYTES_MAX) {
+        text.extend_from_slice(if byte == b'`' { b"``" } else { std::slice::from_ref(&byte) });
+    }
+    text.push(b'`');
+    Edit { pieces: item.end..item.end, text }
+}
+
+/// Makes the texts of one execution.
+pub(crate) struct Editor<'a> {
+    pub(crate) template: &'a Template,
+    pub(crate) input: &'a BindInput<'a>,
+}
+
+impl<'a> Editor<'a> {
+    /// The execution's own pieces: literals differ in length between texts.
+    pub(crate) fn pieces(&self) -> Result<Pieces<'a>, Refusal> {
+        Ok(Pieces::of(self.input.sql, self.template.mode)?)
+    }
+
+    /// A splicer with the session's values, more edits, and the parameters written out
+    /// when `literal`.
+    pub(crate) fn splicer<'p>(
+        &self,
+        pieces: &'p Pieces<'p>,
+        mut edits: Vec<Edit>,
+        literal: bool,
+    ) -> Splicer<'p>
+    where
+        'a: 'p,
+    {
+        let no_escapes = self.template.mode.no_backslash_escapes;
+        for call in &self.template.calls {
+            let text = call.text(self.input.session, no_escapes);
+            // An edit around the call already replaces it.
+            let covered = edits.iter().any(|e| e.pieces.contains(&call.pieces.start));
+            if !covered {
+                edits.push(Edit { pieces: call.pieces.clone(), text });
+            }
+        }
+        if let Form::Read(form) = &self.template.form {
+            edits.extend(self.aliases(&form.nameless, pieces, literal));
+        } else if self.template.traits.returns_rows {
+            edits.extend(self.aliases(&shape::unnamed(pieces), pieces, literal));
+        }
+        let params = if literal { self.input.params } else { None };
+        Splicer { pieces, edits: edits.into(), params }
+    }
+
+    /// Aliases for select items whose text changes, so that their columns keep their names.
+    fn aliases(&self, nameless: &[Range<usize>], pieces: &Pieces<'_>, literal: bool) -> Vec<Edit> {
+        let changed = |range: &&Range<usize>| {
+            self.template.calls.iter().any(|call| range.contains(&call.pieces.start))
+                || (literal && (*range).clone().any(|i| pieces.is(i, TokenKind::Parameter)))
+                || (*range).clone().any(|i| pieces.is_any_word(i, REWRITTEN))
+                || is_respaced(pieces, (*range).clone())
+        };
+        nameless.iter().filter(changed).map(|range| alias(pieces, range)).collect()
+    }
+
+    /// The text for one shard; parameters stay unless one of them was replaced.
+    pub(crate) fn single(
+        &self,
+        edits: Vec<Edit>,
+        replaces_parameter: bool,
+    ) -> Result<ShardSql, Refusal> {
+        if edits.is_empty() && self.template.calls.is_empty() {
+            return Ok(ShardSql::Unchanged);
+        }
+        let literal = replaces_parameter && self.template.parameter_count > 0;
+        let pieces = self.pieces()?;
+        let splicer = self.splicer(&pieces, edits, literal);
+        let sql = splicer.text(0..pieces.len());
+        Ok(ShardSql::Edited { sql, keeps_parameters: !literal })
+    }
+
+    pub(super) fn plan_single(
+        &self,
+        target: Target,
+        traits: Traits,
+        insert_id: InsertId,
+    ) -> Result<Plan, BindError> {
+        let sql = self.single(Vec::new(), false).map_err(BindError::Refused)?;
+        Ok(Plan::Single(Single { target, sql, traits, insert_id }))
+    }
+}
+
+/// Whether a splice writes an expression with other spaces or without its comments, where
+/// the server names the column by the text. It does not for columns and literals, with or
+/// without parentheses.
+fn is_respaced(pieces: &Pieces<'_>, range: Range<usize>) -> bool {
+    let plain = range.clone().all(|index| match pieces.kind(index) {
+        Some(TokenKind::Dot | TokenKind::LeftParen | TokenKind::RightParen) => true,
+        Some(kind) if kind.is_literal() => true,
+        _ => pieces.identifier(index).is_some() && !pieces.is(index + 1, TokenKind::LeftParen),
+    });
+    !plain
+        && (range.start + 1..range.end).any(|index| {
+            let between = pieces.sql.get(pieces.end_of(index)..pieces.start_of(index));
+            // The server leaves the marks of executable comments out of the name.
+            !matches!(between, Some(b"" | b" "))
+                && between.is_some_and(|text| !text.contains(&b'!'))
+        })
+}

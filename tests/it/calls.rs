@@ -1,0 +1,73 @@
+//! What calls reach, where one server has nothing to compare with: other proxies, rights, and what is refused.
+
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, OptsBuilder};
+use shardline_tests::{Cluster, ClusterConfig, sql, up::client_options};
+
+const REFUSED: u16 = 1235;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
+    let yaml = "users: {root: {password: ''}, other: {password: '', rights: ['SELECT, EXECUTE ON e.*']}}\n".into();
+    let config = ClusterConfig { shards: 2, meta: 1, yaml, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let (mut here, mut there) = (cluster.connect(0).await?, cluster.connect(1).await?);
+    let made = [
+        "CREATE DATABASE d",
+        "CREATE DATABASE e",
+        "USE d",
+        "CREATE TABLE t (k INT PRIMARY KEY, v INT, s TEXT, FULLTEXT (s)) SHARD BY HASH (k)",
+    ];
+    sql::run(&mut here, &made).await?;
+    for key in 1..=8 {
+        sql::run(&mut here, &[format!("INSERT INTO t (k) VALUES ({key})")]).await?;
+    }
+    // The first transaction of a database that writes several shards, and has locked rows of them before.
+    let first = ["BEGIN", "SELECT k FROM t FOR UPDATE", "UPDATE t SET v = k", "COMMIT"];
+    sql::run(&mut here, &first).await?;
+
+    // The other proxy has a plan of before.
+    ensure!(sql::error_of(&mut there, "SELECT e.n()").await? == 1305);
+    let function =
+        "CREATE FUNCTION e.n() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM d.t)";
+    sql::run(&mut here, &[function]).await?;
+    ensure!(sql::value(&mut there, "SELECT e.n()").await? == "8");
+    let options: OptsBuilder = client_options(cluster.proxies[0].port()).user(Some("other"));
+    ensure!(sql::error_of(&mut sql::connect(options).await?, "SELECT e.n()").await? == 1142);
+
+    sql::run(&mut here, &["DO GET_LOCK('one', 0)"]).await?;
+    ensure!(sql::value(&mut there, "SELECT IS_USED_LOCK('one')").await? == here.id().to_string());
+    // The connection that had them goes to the next session.
+    sql::run(&mut here, &["DO RELEASE_LOCK('one')"]).await?;
+    let mut next = cluster.connect(0).await?;
+    sql::run(&mut next, &["SELECT GET_LOCK(CONCAT('k', k), 0) FROM d.t"]).await?;
+    ensure!(sql::value(&mut there, "SELECT IS_USED_LOCK('k7')").await? == next.id().to_string());
+
+    sql::run(&mut here, &["CREATE SEQUENCE q", "DO NEXTVAL(q)"]).await?;
+    ensure!(sql::value(&mut next, "SELECT NEXTVAL(d.q)").await? == "2");
+    ensure!(sql::value(&mut here, "SELECT LASTVAL(q)").await? == "1");
+    what_would_see_one_shard_is_refused(&mut here).await
+}
+
+async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
+    let made = [
+        "CREATE TRIGGER early BEFORE INSERT ON t FOR EACH ROW SET NEW.v = later()",
+        "CREATE VIEW w AS SELECT k FROM t",
+        "CREATE FUNCTION of_view() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM w)",
+    ];
+    sql::run(client, &made).await?;
+    for statement in [
+        "CREATE FUNCTION later() RETURNS INT READS SQL DATA RETURN e.n()",
+        "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = e.n()",
+        "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = (SELECT (MAX(k)) FROM w)",
+        "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
+        "SELECT of_view()",
+        "SELECT k FROM t WHERE MATCH (s) AGAINST ('x' WITH QUERY EXPANSION)",
+        "LOAD DATA LOCAL INFILE 'x' INTO TABLE t (k) SET v = (SELECT COUNT(*) FROM w)",
+        "SET completion_type = 1",
+    ] {
+        let error = sql::error_of(client, statement).await?;
+        ensure!(error == REFUSED, "{statement}: {error}");
+    }
+    Ok(())
+}
