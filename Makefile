@@ -27,7 +27,7 @@ test: deps-tests build ## everything but the drivers of other languages
 	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) * 3 / 2))} $(CARGO) test --locked --workspace --lib --bins --tests --no-fail-fast
 
 test-clients: deps-clients build clients ## drivers of many languages, with TLS and without
-	$(CARGO) test --locked -p shardline-tests --features languages --test clients
+	$(CARGO) test --locked --workspace --features shardline-tests/languages --test clients
 
 test-console: deps-console build console-packages ## the web console in a real browser; pictures in target/console
 	cd console/web && npm run types --silent

@@ -8,6 +8,7 @@ pub(crate) mod functions;
 pub(crate) mod grouped;
 pub(crate) mod holds;
 pub(crate) mod insert;
+pub(crate) mod into;
 pub(crate) mod load;
 pub(crate) mod lookup;
 pub(crate) mod modify;

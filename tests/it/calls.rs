@@ -26,6 +26,14 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
     let first = ["BEGIN", "SELECT k FROM t FOR UPDATE", "UPDATE t SET v = k", "COMMIT"];
     sql::run(&mut here, &first).await?;
 
+    for counted in
+        ["SELECT COUNT(*) INTO @n FROM t", "SELECT ((SELECT COUNT(*) FROM t)) LIMIT 1 INTO @n"]
+    {
+        let plan =
+            sql::rows(&mut here, &format!("EXPLAIN SHARDING {counted}")).await?.concat().concat();
+        ensure!(plan.contains("_shardline_groups"), "rows are brought: {plan}");
+    }
+
     // The other proxy has a plan of before.
     ensure!(sql::error_of(&mut there, "SELECT e.n()").await? == 1305);
     let function =

@@ -307,6 +307,9 @@ fn placed(
     others: Route,
     traits: Traits,
 ) -> Result<InsertForm, Refusal> {
+    if functions::numbers_rows(context.pieces) {
+        functions::begun_once(context.pieces)?;
+    }
     let columns = listed_columns(head, &table)?;
     let body = read::body(context.pieces, head, columns.len());
     let Some((layout, rows)) = body else {

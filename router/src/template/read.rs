@@ -5,8 +5,8 @@ use super::{BindError, BindInput, Editor, Form, Template, parts};
 use crate::{
     plan::{Compute, InsertId, Plan, Refusal, Scatter, ShardSql, Target},
     planner::{
-        self, compute::ComputeForm, derived, functions, grouped, scatter::build, select::ReadForm,
-        union,
+        self, compute::ComputeForm, derived, functions, grouped, into, scatter::build,
+        select::ReadForm, union,
     },
     route::{Destination, Values},
 };
@@ -87,6 +87,7 @@ impl Template {
             _ if form.is_indivisible => None,
             Ok(scatter) => grouped::bind(scatter, form.traits, editor).map(computed),
             Err(_) => derived::bind(form, input, editor)
+                .or_else(|| into::bind(form, editor))
                 .map(computed)
                 .or_else(|| union::bind(form, editor)),
         };

@@ -29,6 +29,19 @@ SELECT COUNT(*) FROM co WHERE ROWNUM() <= 2;
 SELECT r FROM (SELECT id, s, ROWNUM() r FROM co) x WHERE id = 5;
 #! mariadb
 UPDATE co SET d = '2030-01-01' WHERE ROWNUM() <= 1;
+#! mariadb
+INSERT INTO co (id, s) VALUES (91, ROWNUM()), (92, ROWNUM()), (93, ROWNUM()), (94, ROWNUM());
+SELECT id, s FROM co ORDER BY id;
+-- Aggregates into variables.
+SELECT COUNT(*), SUM(g * 0.25), MAX(s), MIN(d), SUM(g) + 1, SUM(g * 0.1e0) > 0 INTO @a, @b, @c, @d, @e, @f FROM co WHERE id < 7;
+SELECT @a, @b, @c, COLLATION(@c), @d, @e, @f;
+SET @a = (SELECT MAX(g) FROM co WHERE g > 1000);
+SET @b = (SELECT COUNT(DISTINCT g) FROM co WHERE g < @b);
+SELECT SUM(g / 3) FROM co INTO @c;
+SET @d = (SELECT AVG(g) FROM co WHERE id < 7);
+SELECT @a IS NULL, @b, @c, @d;
+#! error 1222
+SELECT COUNT(*), MAX(g) INTO @a FROM co;
 -- Counters.
 UPDATE co SET g = LAST_INSERT_ID(g + 10) WHERE g = 3;
 WITH c AS (SELECT g FROM co) SELECT LAST_INSERT_ID(), COUNT(*) FROM c;

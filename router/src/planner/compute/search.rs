@@ -43,8 +43,12 @@ impl ComputeForm {
         let list = pieces.split_commas(start + 1 + parentheses..word - parentheses);
         let names: Vec<_> =
             list.iter().map(|one| pieces.identifier(one.end - 1)).collect::<Option<_>>()?;
-        let qualifier =
-            list.iter().find(|one| one.len() > 2).and_then(|one| pieces.identifier(one.end - 3));
+        let qualified = list.iter().filter(|one| one.len() > 2);
+        let mut qualifiers = qualified.filter_map(|one| pieces.identifier(one.end - 3));
+        let qualifier = qualifiers.next();
+        if qualifiers.any(|other| Some(other) != qualifier) {
+            return None;
+        }
         let has_them = |brought: &Brought, table: &str| {
             brought.table.name == table
                 && names.iter().all(|name| brought.table.column(name).is_some())
