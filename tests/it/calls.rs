@@ -60,6 +60,8 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
 async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
     let made = [
         "CREATE TRIGGER early BEFORE INSERT ON t FOR EACH ROW SET NEW.v = later()",
+        "CREATE TABLE keyless (k INT NOT NULL) SHARD BY HASH (k)",
+        "CREATE FUNCTION logged() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM keyless)",
         "CREATE VIEW w AS SELECT k FROM t",
         "CREATE FUNCTION of_view() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM w)",
     ];
@@ -70,6 +72,8 @@ async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
         "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = (SELECT (MAX(k)) FROM w)",
         "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
         "SELECT of_view()",
+        // Its new rows could not be told from those that the function needs.
+        "INSERT INTO keyless VALUES (logged())",
         "SELECT k FROM t WHERE MATCH (s) AGAINST ('x' WITH QUERY EXPANSION)",
         "LOAD DATA LOCAL INFILE 'x' INTO TABLE t (k) SET v = (SELECT COUNT(*) FROM w)",
         "SET completion_type = 1",

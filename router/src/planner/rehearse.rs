@@ -158,6 +158,7 @@ fn check(target: &Changed, facts: &Facts) -> Result<(), Refusal> {
     let table = &target.table;
     let is_table = |id| table.id == id;
     let named = facts.instances.iter().filter_map(|instance| instance.table.as_ref());
+    let named = named.chain(facts.called.iter().flat_map(|called| &called.tables));
     let named = named.filter(|table| is_table(table.id)).count();
     let Some(key) = primary_key(table) else {
         if target.how.only_adds() && named == 1 {

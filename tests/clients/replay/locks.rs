@@ -59,7 +59,7 @@ async fn named_locks_are_the_clusters_and_end_with_their_session() -> Result<()>
     other.disconnect().await?;
     let mut one = waiting.await??;
     ensure!(sql::value(&mut one, "SELECT GET_LOCK('a', 5)").await? == "1");
-    ensure!(sql::error_of(&mut one, "SELECT GET_LOCK('a', 5) FROM d.t").await? == 1235);
+    ensure!(sql::error_of(&mut one, "UPDATE d.t SET v = GET_LOCK('a', 5)").await? == 1235);
     ensure!(sql::value(&mut one, "SELECT RELEASE_ALL_LOCKS()").await? == "2");
     Ok(())
 }
