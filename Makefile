@@ -13,7 +13,7 @@ DEMO_BUILD ?= --release -p shardline-console
 DEMO_PROGRAM ?= target/release/shardline
 CLIENTS := target/clients
 
-.PHONY: demo test test-clients test-console check bench bench-smoke bench-micro bench-build budget console console-packages package deps \
+.PHONY: demo test test-clients test-console check bench bench-smoke bench-micro bench-build budget console console-packages package guided deps \
 	deps-tests deps-clients deps-console deps-bench build clients
 
 demo: deps ## a running cluster with a small bank, and lines to paste
@@ -45,6 +45,9 @@ check: ## the quick part: format, lints, unit, golden, property, tidy
 package: ## a release in target/package: archive and Debian package
 	$(CARGO) build --locked --release -p shardline-console
 	console/packaging/package.sh
+
+guided: deps-bench ## target/guided/shardline, built by its own profile: an hour of processor time
+	benchmarks/guided.sh
 
 bench: deps-bench bench-build ## beside the peers, into benchmarks/results: under 40 minutes
 	$(BENCH) run --results benchmarks/results $(BENCH_FLAGS)
