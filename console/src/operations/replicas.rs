@@ -334,7 +334,8 @@ impl From<SupervisorError> for OperationError {
         let text = error.to_string();
         match error {
             SupervisorError::Metadata(_) => Self::unavailable("metadata", text),
-            SupervisorError::Moved(_) => Self::precondition("changed_meanwhile", text),
+            SupervisorError::Moved(_) => Self::precondition("changed_meanwhile", text)
+                .hint("ask for it again; shardline shard journal tells what has happened"),
             SupervisorError::Member(_) => Self::unavailable("server", text),
             SupervisorError::Refused(_) => Self::precondition("refused", text),
         }
