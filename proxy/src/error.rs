@@ -508,6 +508,16 @@ impl SqlError {
         Self::new(1038, b"HY001", "result_too_large", RetryClass::Never, reason)
     }
 
+    /// The same of a merge that has given no row, where one server may still answer.
+    pub fn unmerged(reason: String) -> Self {
+        Self { metric: "unmerged", ..Self::result_too_large(reason) }
+    }
+
+    /// Whether it is that.
+    pub fn is_unmerged(&self) -> bool {
+        self.metric == "unmerged"
+    }
+
     /// Something that must not happen did, and the statement was given up.
     pub fn internal(reason: impl Into<String>) -> Self {
         Self::new(1105, b"HY000", "internal", RetryClass::Unknown, reason.into())
@@ -517,6 +527,7 @@ impl SqlError {
 /// The SQLSTATE of a number that a plan or the model chose.
 fn sqlstate_of(number: u16) -> &'static [u8; 5] {
     match number {
+        167 => b"22003",
         1046 => b"3D000",
         1048 | 1062 => b"23000",
         1049 | 1064 | 1065 | 1066 | 1072 | 1110 | 1115 | 1231 | 1235 | 1305 | 1044 | 1075

@@ -41,7 +41,7 @@ impl Summed {
             let aggregates = grouping.aggregates.iter().filter_map(|one| visible(one.column));
             keys.chain(aggregates).collect()
         });
-        let texts_vary = merge.grouping.is_some() || merge.distinct.is_some();
+        let texts_vary = merge.grouping.is_some() || merge.distinct.is_some() || merge.whole_groups;
         Self {
             of_groups,
             texts_vary,
@@ -165,6 +165,7 @@ mod tests {
 
     fn summed(texts_vary: bool, rows: &[Row]) -> Summed {
         let merge = Merge {
+            whole_groups: false,
             hidden: 0,
             grouping: None,
             distinct: texts_vary.then(Vec::new),

@@ -135,6 +135,6 @@ impl Compensation {
         let checked = &self.recovery.settler.checked;
         let name = TableName { database: database.to_owned(), table: table.to_owned() };
         let found = checked.undoable(&self.control, catalog, shard, &[Arc::new(name)]).await;
-        found.map_err(|error| error.message_text())
+        found.map(drop).map_err(|error| error.message_text())
     }
 }

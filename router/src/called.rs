@@ -3,10 +3,11 @@
 
 use crate::{
     bind::find_table,
+    expand,
     lexer::{SqlMode, TokenKind},
     parse::Pieces,
     places,
-    plan::Refusal,
+    plan::{Refusal, TableName},
     planner::{compute::columns::Needed, functions, named_lock, sequence, session_call},
 };
 use shardline_model::{
@@ -23,6 +24,8 @@ pub(crate) struct Called {
     pub(crate) uses: Uses,
     /// The tables of that which are there.
     pub(crate) tables: Vec<Arc<Table>>,
+    /// Its views with their SELECTs.
+    pub(crate) views: Vec<(TableName, String)>,
     /// The sequences that it takes numbers from.
     pub(crate) sequences: Vec<Arc<Table>>,
     pub(crate) locks_names: bool,
@@ -38,21 +41,45 @@ impl Called {
         if !catalog.has_functions() && !functions::are_any(pieces) {
             return None;
         }
-        let uses = reached(calls(pieces, database), catalog);
-        let tables =
-            uses.tables.iter().filter_map(|(database, name)| find_table(catalog, database, name));
         let sequences = sequence::calls(pieces).filter(sequence::Call::changes);
         let called = Self {
-            tables: tables.collect(),
             sequences: sequences
                 .filter_map(|call| call.sequence(pieces, catalog, database))
                 .collect(),
             locks_names: named_lock::call(pieces).is_some(),
-            uses,
+            ..reached(calls(pieces, database), catalog)
         };
         let is_any =
             called.needs_one_server() || !called.uses.tables.is_empty() || called.uses.is_volatile;
         is_any.then(|| Box::new(called))
+    }
+
+    /// Adds what is used, and what that uses.
+    fn follow(&mut self, mut used: Uses, catalog: &Catalog) {
+        let (calls, tables) = (std::mem::take(&mut used.calls), std::mem::take(&mut used.tables));
+        self.uses.extend(used);
+        for call in calls {
+            if self.uses.calls.insert(call.clone())
+                && let Some(inner) = catalog.function(&call.0, &call.1)
+            {
+                self.follow(inner, catalog);
+            }
+        }
+        for (database, name) in tables {
+            let is_new = self.uses.tables.insert((database.clone(), name.clone()));
+            let Some(table) = find_table(catalog, &database, &name).filter(|_| is_new) else {
+                continue;
+            };
+            let Some(select) = table.view.as_deref().map(expand::select) else {
+                self.tables.push(table);
+                continue;
+            };
+            // Otherwise `home` refuses it.
+            if let Ok(pieces) = Pieces::of(select.as_bytes(), SqlMode::default()) {
+                self.follow(uses(&pieces, &database), catalog);
+            }
+            self.views.push((TableName { database, table: name }, select));
+        }
     }
 
     /// Whether a shard that ran it for its own rows would lack something.
@@ -78,16 +105,8 @@ impl Called {
     /// # Errors
     /// None can.
     pub(crate) fn home(&self, catalog: &Catalog) -> Result<Option<ShardId>, Refusal> {
-        if let Some(view) =
-            self.tables.iter().find(|table| table.is_view() && catalog.shards.len() > 1)
-        {
-            return Err(Refusal::not_supported(
-                format!(
-                    "a stored function reads the view '{}', which would show the rows of one shard",
-                    view.name
-                ),
-                "let the function read the view's tables",
-            ));
+        for (_, select) in &self.views {
+            expand::refuse_hidden(&Pieces::of(select.as_bytes(), SqlMode::default())?, catalog)?;
         }
         let homes = self.sequences.iter().filter_map(|sequence| match sequence.kind {
             TableKind::Single { shard } => Some(shard),
@@ -115,15 +134,10 @@ fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> BTreeSet<(String, Strin
     names.collect()
 }
 
-/// What these functions use, and all that they call.
-fn reached(calls: BTreeSet<(String, String)>, catalog: &Catalog) -> Uses {
-    let mut due: Vec<_> = calls.iter().cloned().collect();
-    let mut all = Uses { calls, ..Uses::default() };
-    while let Some((database, name)) = due.pop() {
-        let Some(uses) = catalog.function(&database, &name) else { continue };
-        due.extend(uses.calls.difference(&all.calls).cloned());
-        all.extend(uses);
-    }
+/// What these functions use, and all that they call; and the views among that, each behind those that it needs.
+fn reached(calls: BTreeSet<(String, String)>, catalog: &Catalog) -> Called {
+    let mut all = Called::default();
+    all.follow(Uses { calls, ..Uses::default() }, catalog);
     all
 }
 
@@ -147,7 +161,13 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> Uses {
 pub fn reads_tables(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
     catalog.has_functions()
         && Pieces::of(sql, mode)
-            .is_ok_and(|pieces| !reached(calls(&pieces, database), catalog).tables.is_empty())
+            .is_ok_and(|pieces| !reached(calls(&pieces, database), catalog).uses.tables.is_empty())
+}
+
+/// Whether a text may call a stored function that says something else on each server.
+pub fn is_volatile(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
+    Pieces::of(sql, mode)
+        .is_ok_and(|pieces| reached(calls(&pieces, database), catalog).uses.is_volatile)
 }
 
 /// Whether any server that has the session's variables gives an expression its value, and changes nothing by it.

@@ -9,7 +9,7 @@ use sqlparser::{
     ast::{BinaryOperator, CastKind, DataType, Expr, Ident, UnaryOperator},
     dialect::{Dialect, MySqlDialect, Precedence},
     keywords::{self, Keyword},
-    parser::{Parser, ParserError},
+    parser::{IsOptional, Parser, ParserError},
     tokenizer::Token,
 };
 use std::any::TypeId;
@@ -85,6 +85,9 @@ impl Dialect for ServerDialect {
                 format: None,
             }));
         }
+        if parser.parse_keyword(Keyword::MATCH) {
+            return Some(search(parser));
+        }
         if is_value(parser) {
             return Some(parser.parse_value().map(Expr::Value));
         }
@@ -134,6 +137,11 @@ impl Dialect for ServerDialect {
                 && !RESERVED_FOR_TABLE_ALIAS.contains(kw))
     }
 
+    /// `INSERT .. SELECT 1 ON DUPLICATE KEY ..`
+    fn is_column_alias(&self, kw: &Keyword, _parser: &mut Parser) -> bool {
+        *kw != Keyword::ON && !keywords::RESERVED_FOR_COLUMN_ALIAS.contains(kw)
+    }
+
     fn require_interval_qualifier(&self) -> bool {
         true
     }
@@ -181,6 +189,22 @@ impl Dialect for ServerDialect {
     fn supports_group_by_with_modifier(&self) -> bool {
         true
     }
+}
+
+/// What stands behind MATCH. sqlparser knows searches for one value; any other is something unknown of what it searches for.
+fn search(parser: &mut Parser) -> Result<Expr, ParserError> {
+    if let Some(known) = parser.maybe_parse(|parser| parser.parse_match_against())? {
+        return Ok(known);
+    }
+    parser.parse_parenthesized_qualified_column_list(IsOptional::Mandatory, false)?;
+    parser.expect_keyword_is(Keyword::AGAINST)?;
+    parser.expect_token(&Token::LParen)?;
+    let sought = parser.parse_subexpr(ServerDialect.prec_value(Precedence::Between))?;
+    while matches!(parser.peek_token_ref().token, Token::Word(_)) {
+        parser.advance_token();
+    }
+    parser.expect_token(&Token::RParen)?;
+    Ok(Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr: Box::new(sought) })
 }
 
 /// Whether a literal or parameter comes next. sqlparser would come to the same, after it

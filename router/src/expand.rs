@@ -12,13 +12,16 @@ mod references;
 mod tests;
 
 pub use definition::of_create;
+pub(crate) use definition::select;
 pub(crate) use references::{references, references_by_words};
 
 use crate::{
+    bind::{column_index, is_built_in},
     lexer::{SqlMode, TokenKind},
+    naming,
     parse::{self, Pieces},
+    places,
     plan::Refusal,
-    planner::{select, shape},
     splice::{Edit, Splicer},
     template::alias,
 };
@@ -71,6 +74,7 @@ fn written_out(
     let pieces = Pieces::of(sql, reading.mode)?;
     if depth > 0 {
         refuse_hidden(&pieces, reading.catalog)?;
+        refuse_invalid(&pieces, reading.catalog)?;
     }
     let parsed = match (0..pieces.len()).find_map(|index| parse::json_table(&pieces, index)) {
         Some(_) => Err(parse::NotUnderstood { reason: "the statement has JSON_TABLE".into() }),
@@ -99,7 +103,12 @@ fn written_out(
     if found.is_empty() {
         return Ok(None);
     }
-    let selects = found.iter().map(|reference| select_of(&reference.view, reading, depth));
+    let selects = found.iter().map(|reference| {
+        let select = select_of(&reference.view, reading, depth)?;
+        let start = reference.name.end;
+        let Some(end) = places::behind_system_time(&pieces, start) else { return Ok(select) };
+        in_the_past(&select, &sql[pieces.start_of(start)..pieces.end_of(end)])
+    });
     let selects = selects.collect::<Result<Vec<_>, _>>()?;
     let statement = parsed.as_deref().ok();
     let merged = statement.and_then(|tree| merge::merged(&pieces, tree, &found, &selects, reading));
@@ -141,7 +150,7 @@ fn views_named<'c>(
 
 /// Refuses a definition that names a table which a session's own one of that name hides: written out it would read the
 /// session's, and a view never does.
-fn refuse_hidden(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
+pub(crate) fn refuse_hidden(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
     let Some(under) = &catalog.under else { return Ok(()) };
     let hidden = |index: usize| {
         let (database, name) = (pieces.identifier(index)?, pieces.identifier(index + 2)?);
@@ -155,6 +164,56 @@ fn refuse_hidden(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> 
         )),
         None => Ok(()),
     }
+}
+
+/// Refuses a definition whose tables or columns are gone: a server then has an error about the view.
+fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
+    let mut tables =
+        places::tables(pieces).into_iter().filter_map(|name| places::named(pieces, &name, None));
+    let lacks_column = |at: usize| {
+        let (database, name) = places::named(pieces, &(at..at + 3), None)?;
+        let column =
+            pieces.identifier(at + 4).filter(|name| !matches!(&**name, "row_start" | "row_end"))?;
+        Some(column_index(catalog.table(&database, &name)?, &column).is_none())
+    };
+    // MySQL writes a database in front of aliases too.
+    let mut columns = (0..pieces.len()).filter(|at| {
+        pieces.is(at + 1, TokenKind::Dot)
+            && pieces.is(at + 3, TokenKind::Dot)
+            && !is_alias(pieces, at + 2)
+    });
+    if tables.any(|(database, name)| {
+        catalog.table(&database, &name).is_none() && !is_built_in(&database, &name)
+    }) || columns.any(|at| lacks_column(at) == Some(true))
+    {
+        return Err(Refusal::not_supported(
+            "a view reads a table or a column that is gone",
+            "ALTER VIEW",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether the name at this piece stands somewhere without a dot beside it.
+fn is_alias(pieces: &Pieces<'_>, name: usize) -> bool {
+    (1..pieces.len()).any(|at| {
+        pieces.text(at) == pieces.text(name)
+            && !pieces.is(at - 1, TokenKind::Dot)
+            && !pieces.is(at + 1, TokenKind::Dot)
+    })
+}
+
+/// A view's SELECT with `FOR SYSTEM_TIME ..` behind each table that has none.
+fn in_the_past(select: &[u8], clause: &[u8]) -> Result<Vec<u8>, Refusal> {
+    let pieces = Pieces::of(select, SqlMode::default())?;
+    let tables = places::tables(&pieces).into_iter().filter(|name| name.len() > 1);
+    let choices = tables
+        .map(|name| places::choice(&pieces, name.end))
+        .filter(|choice| !places::reads_past(&pieces, choice.clone()));
+    let edits: Vec<_> = choices
+        .map(|choice| Edit { pieces: choice.end..choice.end, text: clause.to_vec() })
+        .collect();
+    Ok(Splicer { pieces: &pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
 fn too_large() -> Refusal {
@@ -197,7 +256,11 @@ fn derived(
             );
             edits.extend(without_database(pieces, reference));
         }
-        edits.push(Edit { pieces: reference.name.clone(), text });
+        let Range { start, end } = reference.name;
+        edits.push(Edit {
+            pieces: start..places::behind_system_time(pieces, end).unwrap_or(end),
+            text,
+        });
     }
     // Two references may have asked for the same.
     edits.sort_by_key(|edit| (edit.pieces.start, edit.pieces.end));
@@ -208,12 +271,7 @@ fn derived(
 /// Select items without an alias are called by their text, which changes with the views in it.
 fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>, found: &[Reference]) -> Vec<Edit> {
     let changed = |range: &&Range<usize>| found.iter().any(|one| range.contains(&one.name.start));
-    let items = match statement {
-        Some(Statement::Query(query)) => {
-            select::nameless(pieces, query, shape::of(pieces).as_ref())
-        }
-        Some(_) | None => shape::unnamed(pieces),
-    };
+    let items = naming::nameless(pieces, statement);
     items.iter().filter(changed).map(|range| alias(pieces, range)).collect()
 }
 

@@ -85,6 +85,9 @@ impl Display for Compute {
             parts(f, &groups.scatter.parts)?;
             groups.scatter.merge.fmt(f)?;
         }
+        for (TableName { database, table }, _) in &self.views {
+            write!(f, "\n  fill {database}.{table} with the view's rows")?;
+        }
         Ok(())
     }
 }
@@ -229,6 +232,7 @@ impl Display for MergeFunction {
         match self {
             Self::SumOfCounts => write!(f, "sum of counts"),
             Self::Sum => write!(f, "sum"),
+            Self::SumOf(column) => write!(f, "sum of {column}"),
             Self::Average { sum, count } => write!(f, "{sum} / {count}"),
             Self::Min { by } => write!(f, "min by {by}"),
             Self::Max { by } => write!(f, "max by {by}"),
@@ -238,6 +242,15 @@ impl Display for MergeFunction {
             Self::CountDistinct { values } => write!(f, "count of distinct {}", list(values)),
             Self::SumDistinct { value } => write!(f, "sum of distinct {value}"),
             Self::AverageDistinct { value } => write!(f, "average of distinct {value}"),
+            Self::Dispersion(kind, of) => {
+                let name = if kind.root { "deviation" } else { "variance" };
+                write!(
+                    f,
+                    "{name} of parts with count {}, mean {}, variance {}",
+                    of.count, of.mean, of.variance
+                )
+            }
+            Self::Concatenation(texts) => write!(f, "texts in order of {}", list(&texts.order_by)),
         }
     }
 }
@@ -274,7 +287,10 @@ fn insert_id(f: &mut Formatter<'_>, id: InsertId) -> fmt::Result {
         InsertId::None => Ok(()),
         InsertId::FromServer => write!(f, "\n  insert id: the server's"),
         InsertId::Generated(first) => write!(f, "\n  insert id: generated from {first}"),
-        InsertId::Explicit { shown, high, table } => {
+        InsertId::Offered { first, .. } => {
+            write!(f, "\n  insert id: that of the first new row, from {first}")
+        }
+        InsertId::Explicit { shown, high, table, .. } => {
             write!(f, "\n  insert id: given {shown}, highest {high} of {table}")
         }
     }

@@ -4,6 +4,7 @@
 
 mod account;
 mod compute;
+mod merge;
 mod rehearsal;
 mod session;
 mod write;
@@ -12,6 +13,9 @@ pub use account::{AccountOptions, AccountStatement, Login, LoginMethod, Password
 pub use compute::{
     Among, Apart, Carried, Compute, DERIVED_TABLE, Fetch, FetchColumn, First, Groups, Portion,
     Sought, Source, StandIn, Whole,
+};
+pub use merge::{
+    AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,
 };
 pub use rehearsal::{FilledIds, KeyColumn, Lookup, Outcome, Rehearsal};
 pub use session::{
@@ -136,92 +140,6 @@ pub struct ShardStatement {
     pub sql: Vec<u8>,
 }
 
-/// How the shards' rows become the client's. Every shard's result has the statement's
-/// own (visible) columns first and `hidden` columns after them, which are dropped.
-///
-/// Applied in this order: `grouping`, `distinct`, `order_by`, `offset` and `limit`.
-/// With no grouping and no distinct and an `order_by`, every shard's rows come sorted
-/// and are merged as a stream.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Merge {
-    /// How many trailing columns are not the client's.
-    pub hidden: usize,
-    /// Groups of rows that become one row.
-    pub grouping: Option<Grouping>,
-    /// Columns by which equal rows are one.
-    pub distinct: Option<Vec<SortColumn>>,
-    /// The order; empty when the statement fixes none.
-    pub order_by: Vec<OrderKey>,
-    /// Rows to skip after merging.
-    pub offset: u64,
-    /// Rows to return at most.
-    pub limit: Option<u64>,
-}
-
-/// GROUP BY, or one group of everything when `keys` is empty.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Grouping {
-    /// The grouping columns.
-    pub keys: Vec<SortColumn>,
-    /// How each aggregate column of the result comes from the shards' columns.
-    /// Columns that are not named here take any row's value of the group.
-    pub aggregates: Vec<AggregateColumn>,
-    /// The statement has no GROUP BY: its result is one row, even of no rows.
-    pub one_row: bool,
-}
-
-/// One aggregate of the result.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AggregateColumn {
-    /// The visible column it fills.
-    pub column: ColumnRef,
-    /// How.
-    pub function: MergeFunction,
-}
-
-/// How partial aggregates become the whole one.
-#[derive(Clone, Debug, PartialEq)]
-pub enum MergeFunction {
-    /// COUNT: the sum of the counts, never NULL.
-    SumOfCounts,
-    /// SUM: the sum of what is not NULL, else NULL; exact for integers and decimals.
-    Sum,
-    /// AVG: `sum` / `count`, with the scale of the visible column.
-    Average {
-        /// Hidden column with SUM.
-        sum: ColumnRef,
-        /// Hidden column with COUNT.
-        count: ColumnRef,
-    },
-    /// MIN by the comparison of `by`.
-    Min {
-        /// What is compared.
-        by: SortColumn,
-    },
-    /// MAX by the comparison of `by`.
-    Max {
-        /// What is compared.
-        by: SortColumn,
-    },
-    /// BIT_AND, BIT_OR or BIT_XOR, never NULL.
-    Bits(BitFold),
-    /// COUNT(DISTINCT ..): how many different lists of values without NULL came.
-    CountDistinct {
-        /// The values.
-        values: Vec<SortColumn>,
-    },
-    /// SUM(DISTINCT ..): the sum of the different values that are not NULL, else NULL.
-    SumDistinct {
-        /// The value, a number.
-        value: SortColumn,
-    },
-    /// AVG(DISTINCT ..) of the same.
-    AverageDistinct {
-        /// The value, a number.
-        value: SortColumn,
-    },
-}
-
 /// What becomes of the bits of several numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BitFold {
@@ -275,6 +193,15 @@ pub enum InsertId {
     FromServer,
     /// The cluster's sequence; the first value given out by this statement.
     Generated(u64),
+    /// The same where a row may meet one that is there, and not take its value.
+    Offered {
+        /// The first value.
+        first: u64,
+        /// How many there are.
+        count: u64,
+        /// The statement has `LAST_INSERT_ID(expr)`.
+        is_set: bool,
+    },
     /// The statement named the value: the OK packet shows it, LAST_INSERT_ID() stays.
     /// `high` is the largest one: the sequence must go on after it.
     Explicit {
@@ -284,6 +211,8 @@ pub enum InsertId {
         high: u64,
         /// The sequence's table.
         table: TableId,
+        /// But for `LAST_INSERT_ID(expr)`, which the statement has.
+        is_set: bool,
     },
 }
 
@@ -346,7 +275,7 @@ pub enum DdlKind {
     /// DROP TABLE of one or more tables.
     DropTables { tables: Vec<TableName>, if_exists: bool },
     /// CREATE VIEW and ALTER VIEW; the body is what stands behind the name: the columns' names, AS and the SELECT.
-    CreateView { view: TableName, there: WhereThere, body: String },
+    CreateView { view: TableName, there: WhereThere, materialized: bool, body: String },
     /// DROP VIEW of one or more views.
     DropViews { views: Vec<TableName>, if_exists: bool },
     /// TRUNCATE TABLE.

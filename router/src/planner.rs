@@ -36,6 +36,7 @@ use crate::{
     places,
     plan::{InsertId, Refusal, Target, Traits},
     planner::holds::Holds,
+    search,
     template::{Fixed, Form, Template},
     touch::Touching,
     view::SessionView,
@@ -64,6 +65,7 @@ pub(crate) fn plan(
     let context = Context { pieces: &pieces, view, catalog };
     let calls = session_call::all(&pieces, catalog, view.database);
     functions::check(&pieces)?;
+    search::check(&context)?;
     if let Some(called) = context.called() {
         called.home(catalog)?;
     }

@@ -2,6 +2,7 @@
 //! and not the tables of one shard. Here a definition is read: its control flow becomes jumps, each of its SQL
 //! statements a text with places for the variables' values. Pure; the proxy's sessions run it.
 
+mod digits;
 mod kind;
 mod read;
 mod simple;
@@ -9,6 +10,7 @@ mod simple;
 mod tests;
 mod text;
 
+pub use digits::with_digits;
 pub use kind::{Charset, Kind, Plain};
 pub use read::{read, read_call};
 pub use simple::Simple;

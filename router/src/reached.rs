@@ -1,7 +1,7 @@
 //! The keys that one execution of a statement reaches, for samples of the load.
 
 use crate::{
-    planner::insert::bind::{row_ids, shard_key},
+    planner::insert::{bind::shard_key, ids::row_ids},
     route::{Route, Values},
     template::{BindInput, Form, Template},
 };

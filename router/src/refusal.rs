@@ -6,6 +6,8 @@ use crate::{lexer::LexError, plan::Refusal};
 pub const NOT_SUPPORTED: u16 = 1235;
 /// Of a statement that reads a view over several shards: [`crate::expand`] writes it out. No client is told this.
 pub const OF_VIEW: u16 = 1356;
+/// Of a search that needs an [`Expansion`](crate::search::Expansion) first. Nor is this told.
+pub const OF_SEARCH: u16 = 1191;
 /// ER_PARSE_ERROR.
 pub const PARSE_ERROR: u16 = 1064;
 /// ER_NO_DB_ERROR.

@@ -416,6 +416,10 @@ impl Asked<'_> {
                 };
                 let privileges = Privileges::named(privilege).unwrap_or(Privileges::ALL);
                 self.add(Need::Database { name: name.database.clone(), privileges });
+if let RoutineStatement::Create { or_replace: true, .. } = &**statement {
+ let privileges = Privileges::named("ALTER ROUTINE").unwrap_or(Privileges::ALL);
+ self.add(Need::Database { name: name.database.clone(), privileges });
+}
             }
             SessionStatement::Trigger(statement) => match &**statement {
                 TriggerStatement::Create { table, .. } => self.named(table, Privileges::TRIGGER),

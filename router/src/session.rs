@@ -68,8 +68,8 @@ pub(crate) fn recognise(
         b"SELECT" | b"WITH" if !own.is_empty() => {
             session(SessionStatement::ReadOperations { tables: own })
         }
-        b"SELECT" | b"INSERT" | b"REPLACE" | b"UPDATE" | b"DELETE" | b"WITH" | b"VALUES"
-        | b"DO" | b"LOAD" => {
+        b"SELECT" | b"TABLE" | b"INSERT" | b"REPLACE" | b"UPDATE" | b"DELETE" | b"WITH"
+        | b"VALUES" | b"DO" | b"LOAD" => {
             return Ok(Recognised::Statement);
         }
         b"GRANT" | b"REVOKE" | b"CREATE" | b"ALTER" | b"DROP" | b"RENAME" | b"SET"

@@ -12,6 +12,9 @@ use std::ops::Range;
 /// What edits usually add to a text.
 const EDITS_BYTES: usize = 32;
 
+/// Behind a number it shows as many decimals as all servers can.
+pub(crate) const ALL_DIGITS: &[u8] = b"+0.000000000000000000000000000000";
+
 /// A replacement of pieces. An empty range inserts before its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Edit {
@@ -123,6 +126,16 @@ impl<'a> Splicer<'a> {
             }
             None => text.extend_from_slice(piece.span.of(self.pieces.sql)),
         }
+        if index == 0 {
+            text.extend_from_slice(self.hints().unwrap_or_default());
+        }
+    }
+
+    /// The comment with hints for the optimizer, behind the verb.
+    fn hints(&self) -> Option<&[u8]> {
+        let gap = self.pieces.sql.get(self.pieces.end_of(1)..self.pieces.start_of(1))?;
+        let end = gap.windows(2).position(|two| two == b"*/")? + 2;
+        gap.trim_ascii_start().starts_with(b"/*+").then(|| &gap[..end])
     }
 }
 
@@ -159,6 +172,11 @@ pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut 
             text.push(b'\'');
         }
     }
+}
+
+/// UTF-8 as a string that reads alike in every session.
+pub(crate) fn utf8_literal(text: impl Iterator<Item = u8>) -> String {
+    format!("_utf8mb4 x'{}'", text.map(|byte| format!("{byte:02x}")).collect::<String>())
 }
 
 /// Appends a quoted string.

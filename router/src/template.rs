@@ -60,6 +60,8 @@ pub struct SessionValues {
     pub current_role: Option<String>,
     /// `sql_select_limit`, when the session has set it.
     pub select_limit: Option<u64>,
+    /// A merge was given up before its first row: the statement is planned without.
+    pub is_unmerged: bool,
     /// FOUND_ROWS().
     pub found_rows: u64,
     /// ROW_COUNT().
@@ -106,6 +108,8 @@ pub enum BindError {
         table: TableId,
         /// How many, consecutive.
         count: u64,
+        /// They must be higher than this, which another row of the statement has; mostly 0.
+        above: u64,
     },
     /// The values make the statement one that cannot be done.
     #[error("{}", .0.reason)]
@@ -348,12 +352,18 @@ impl Template {
     ) -> Result<Plan, BindError> {
         let refusal = match planner::insert::bind::bind(form, input, values, editor) {
             Err(BindError::Refused(refusal)) if refusal.is_of_shards() => refusal,
+            // IGNORE gives a key without a value one.
+            Err(BindError::Refused(refusal @ Refusal { code: 1048 | 1364, .. }))
+                if form.may_keep_rows =>
+            {
+                refusal
+            }
             bound => return bound,
         };
         let refused = |refusal: Refusal| BindError::Refused(refusal);
         if form.ids_only_generated {
             // Whoever inserts the rows.
-            planner::insert::bind::row_ids(form, input, values)?;
+            planner::insert::ids::row_ids(form, input, values)?;
         }
         let pieces = editor.pieces().map_err(refused)?;
         let view = SessionView {
@@ -432,6 +442,7 @@ impl Template {
             reason,
             load: None,
             indexes: Vec::new(),
+            taken: None,
             follows,
         }))
     }

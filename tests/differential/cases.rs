@@ -4,7 +4,7 @@
 //! next statement is compared: `unordered` (rows in any order), `loose` (flags and warnings
 //! may differ), `error N` (both give this error), `refused` (the proxy may refuse it),
 //! `shape` (only columns and the number of rows), `cluster` (only on the cluster),
-//! `plain` (only on the plain server), `mariadb` (not where MySQL's servers are tested), `session` (new sessions from here on), `loosely`
+//! `plain` (only on the plain server), `mariadb` (not where MySQL's servers are tested), `mysql` (only there), `session` (new sessions from here on), `loosely`
 //! (`loose` to the end of the file), `origins` (the same, and columns may name other tables).
 
 use crate::{
@@ -29,6 +29,11 @@ const FILES: &[(&str, &str)] = &[
     ("compute", include_str!("cases/compute.sql")),
     ("views", include_str!("cases/views.sql")),
     ("groups", include_str!("cases/groups.sql")),
+    ("aggregates", include_str!("cases/aggregates.sql")),
+    ("rewritten", include_str!("cases/rewritten.sql")),
+    ("settings", include_str!("cases/settings.sql")),
+    ("defaults", include_str!("cases/defaults.sql")),
+    ("mysql", include_str!("cases/mysql.sql")),
     ("unions", include_str!("cases/unions.sql")),
     ("moments", include_str!("cases/moments.sql")),
     ("definitions", include_str!("cases/definitions.sql")),
@@ -53,6 +58,7 @@ struct Mode {
     shape: bool,
     no_origins: bool,
     mariadb: bool,
+    mysql: bool,
     only: Option<Side>,
     error: Option<u16>,
 }
@@ -128,6 +134,7 @@ impl Mode {
                 "refused" => self.refused = true,
                 "shape" => self.shape = true,
                 "mariadb" => self.mariadb = true,
+                "mysql" => self.mysql = true,
                 "cluster" => self.only = Some(Side::Cluster),
                 "plain" => self.only = Some(Side::Plain),
                 "error" => self.error = Some(words.next().context("a number")?.parse()?),
@@ -141,7 +148,7 @@ impl Mode {
 async fn one(pair: &mut Pair, label: &str, sql: &str, mode: &Mode) -> Result<()> {
     // What the cases say of errors is MariaDB's.
     let mysql = server::is_mysql();
-    if mysql && mode.mariadb {
+    if (mysql && mode.mariadb) || (!mysql && mode.mysql) {
         return Ok(());
     }
     let own = sql.replace("utf8mb4_nopad_bin", "utf8mb4_0900_bin");

@@ -57,8 +57,36 @@ fn sets(statement: &Statement, a: &Set, b: &Set) -> Option<String> {
     if statement.strict && a.info != b.info {
         return Some(format!("info {:?}, got {:?}", a.info, b.info));
     }
-    let (a, b) = (shown(statement, a), shown(statement, b));
+    let (a, b) = (shown(statement, a), shown(statement, &with_digits_of(a, b)));
     (a != b).then(|| difference_of_rows(&a, &b))
+}
+
+/// The last digits of a variance depend on the order in which a server meets the rows: where 12 are equal, all count as that.
+fn with_digits_of(plain: &Set, sharded: &Set) -> Set {
+    let number = |value: &Value| match value {
+        Value::Double(number) => Some(*number),
+        Value::Bytes(text) => std::str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    };
+    let mut sharded = sharded.clone();
+    for (place, column) in plain.columns.iter().enumerate() {
+        let name = column.name.to_uppercase();
+        if !["STD(", "STDDEV", "VAR_POP(", "VAR_SAMP(", "VARIANCE("]
+            .iter()
+            .any(|call| name.starts_with(call))
+        {
+            continue;
+        }
+        for (plain, sharded) in plain.rows.iter().zip(&mut sharded.rows) {
+            if number(&plain[place])
+                .zip(number(&sharded[place]))
+                .is_some_and(|(a, b)| a != b && (a - b).abs() <= a * 1e-12)
+            {
+                sharded[place] = plain[place].clone();
+            }
+        }
+    }
+    sharded
 }
 
 /// `spliced`: the shards may have got the parameters as literals, whose length and sign

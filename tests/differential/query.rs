@@ -305,6 +305,7 @@ impl<'a> Query<'a> {
             "MAX(x) - MIN(x)",
             "COALESCE(SUM(x), 0) + 1",
             "GROUP_CONCAT(x ORDER BY x)",
+            "GROUP_CONCAT(DISTINCT x ORDER BY x DESC SEPARATOR '; ')",
             "BIT_XOR(x)",
             "COUNT(DISTINCT x)",
             "IF(COUNT(*) > 2, SUM(x), NULL)",

@@ -250,7 +250,11 @@ impl Select<'_> {
                 None => "COUNT(1)".into(),
             },
             4 => match self.maker.column_of(&[Class::Int]) {
-                Some((name, _)) => format!("SUM({name} * 2 + 1)"),
+                Some((name, _)) => self
+                    .maker
+                    .random
+                    .of(&["SUM(x * 2 + 1)", "SUM(x / 7)", "AVG(x / 3)"])
+                    .replace('x', &name),
                 None => "count( * )".into(),
             },
             _ => {

@@ -62,8 +62,10 @@ async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
         "CREATE TRIGGER early BEFORE INSERT ON t FOR EACH ROW SET NEW.v = later()",
         "CREATE TABLE keyless (k INT NOT NULL) SHARD BY HASH (k)",
         "CREATE FUNCTION logged() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM keyless)",
+        "CREATE TABLE copies (k INT PRIMARY KEY) BROADCAST",
+        "INSERT INTO copies VALUES (1)",
+        "CREATE FUNCTION dice() RETURNS INT NO SQL RETURN RAND() * 6",
         "CREATE VIEW w AS SELECT k FROM t",
-        "CREATE FUNCTION of_view() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM w)",
     ];
     sql::run(client, &made).await?;
     for statement in [
@@ -71,11 +73,14 @@ async fn what_would_see_one_shard_is_refused(client: &mut Conn) -> Result<()> {
         "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = e.n()",
         "CREATE TRIGGER late BEFORE UPDATE ON t FOR EACH ROW SET NEW.v = (SELECT (MAX(k)) FROM w)",
         "CREATE TABLE u (k INT PRIMARY KEY, who VARCHAR(80) DEFAULT (USER()))",
-        "SELECT of_view()",
         // Its new rows could not be told from those that the function needs.
         "INSERT INTO keyless VALUES (logged())",
-        "SELECT k FROM t WHERE MATCH (s) AGAINST ('x' WITH QUERY EXPANSION)",
         "LOAD DATA LOCAL INFILE 'x' INTO TABLE t (k) SET v = (SELECT COUNT(*) FROM w)",
+        "CREATE TABLE u (at DATETIME ON UPDATE NOW() PRIMARY KEY) SHARD BY HASH (at)",
+        "ALTER TABLE t ADD serial INT NOT NULL AUTO_INCREMENT, ADD KEY (serial)",
+        "ALTER TABLE copies ADD u CHAR(36) DEFAULT (UUID())",
+        "CREATE TRIGGER any BEFORE INSERT ON copies FOR EACH ROW SET NEW.k = dice()",
+        "ALTER TABLE t RENAME COLUMN k TO v, RENAME COLUMN v TO k",
         "SET completion_type = 1",
     ] {
         let error = sql::error_of(client, statement).await?;

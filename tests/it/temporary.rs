@@ -64,7 +64,12 @@ async fn a_view_never_reads_a_temporary_table() -> Result<()> {
         "INSERT INTO t VALUES (7, 7)",
     ];
     sql::run(&mut client, &made).await?;
-    for query in ["SELECT COUNT(*) FROM big", "SELECT COUNT(*) FROM big JOIN t ON t.id > big.id"] {
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
+    for (before, query) in [
+        ("DO 0", "SELECT COUNT(*) FROM big JOIN t ON t.id > big.id"),
+        ("BEGIN", "SELECT COUNT(*) FROM big"),
+    ] {
+        sql::run(&mut client, &[before]).await?;
         let error = client.query_drop(query).await.err().context("an answer")?.to_string();
         ensure!(error.contains("behind a temporary table"), "{error}");
     }

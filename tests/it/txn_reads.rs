@@ -1,6 +1,7 @@
 //! `shardline_read_consistency`: what each level guarantees while transactions over several shards
 //! are under way, are held up or are aborted, and what each level leaves over.
 
+mod parents;
 mod strict;
 
 use anyhow::{Context, Result, ensure};

@@ -179,9 +179,9 @@ async fn a_check_stops_the_packet_before_its_commit() -> Result<()> {
     run::run(&mut client, &["BEGIN", "UPDATE d.t SET v = 11 WHERE id = 1"]).await?;
     assert_eq!(send(&mut client, &sql::prepare(names(1), 7, None, &locks("1"), &[])).await, None);
     let cases = [
-        (LockCheck::of(SPACE, &key("1"), &[]), OVERFLOW),
-        (LockCheck::of(SPACE, &key("2"), &[]), None),
-        (LockCheck::of(SPACE, &Touched::Unpinned, &[]), OVERFLOW),
+        (LockCheck::of(SPACE, &key("1")), OVERFLOW),
+        (LockCheck::of(SPACE, &key("2")), None),
+        (LockCheck::of(SPACE, &Touched::Unpinned), OVERFLOW),
         (LockCheck::default(), None),
     ];
     let all_reads = lock_reads(&mut writer).await?;
@@ -263,7 +263,7 @@ async fn a_branch_is_found_by_its_age_and_settled_with_its_locks() -> Result<()>
 async fn locking_statements_open_no_snapshot(server: Server) -> Result<()> {
     let (server, mut writer) = prepared(server).await?;
     let mut other = control(&server).await?;
-    let check = LockCheck::of(SPACE, &key("1"), &[]);
+    let check = LockCheck::of(SPACE, &key("1"));
     let checks: Vec<_> = lock_reads(&mut writer).await?;
     let checks = checks.into_iter().map(|reads| sql::commit_unless_locked(&check, reads));
     let checks: Vec<_> = checks.collect();
@@ -287,7 +287,7 @@ async fn locking_statements_open_no_snapshot(server: Server) -> Result<()> {
             cases.iter().flat_map(|case| checks.iter().map(move |check| (*case, check)))
         {
             run::run(&mut writer, &["BEGIN", statement]).await?;
-            let lock = sql::hex(&LockCheck::of(SPACE, &key("1"), &[]).keys[0].0);
+            let lock = sql::hex(&LockCheck::of(SPACE, &key("1")).keys[0].0);
             let insert = format!("INSERT INTO _shardline.rlock VALUES ({lock}, {lock})");
             other.query_drop(insert).await?;
             assert_eq!(send(&mut writer, check).await, expected, "{isolation}: {statement}");

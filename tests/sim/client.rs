@@ -33,7 +33,7 @@ pub(crate) fn lock_of(account: Account) -> LockKey {
 }
 
 fn keys_of(changes: &Changes) -> Vec<LockKey> {
-    LockCheck::of(SPACE, &touched(changes), &[]).keys.to_vec()
+    LockCheck::of(SPACE, &touched(changes)).keys.to_vec()
 }
 
 impl Proxy {

@@ -22,7 +22,7 @@ use shardline_model::{
 };
 use shardline_router::plan::TableName;
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -41,7 +41,14 @@ type OnShard = (ShardId, Arc<TableName>);
 /// Tables whose changes were found to be undoable.
 #[derive(Debug, Default)]
 pub(crate) struct Checked {
-    tables: Mutex<HashMap<OnShard, (Epoch, Instant)>>,
+    tables: Mutex<HashMap<OnShard, Known>>,
+}
+
+#[derive(Debug)]
+struct Known {
+    epoch: Epoch,
+    at: Instant,
+    children: Vec<LockSpace>,
 }
 
 /// Why a definition cannot be had.
@@ -102,7 +109,8 @@ fn text_rows(result: TextResult) -> Vec<definition::TextRow> {
 
 impl Checked {
     /// Whether what a transaction over several shards changes in these tables of a shard can
-    /// be undone if it must be. Asked before anything of it commits.
+    /// be undone if it must be. Asked before anything of it commits. The answer has the spaces of the children of
+    /// broadcast tables, which it must lock too: a parent cannot be undone under a new child.
     ///
     /// # Errors
     /// The first table that cannot, why, and what to do; or the shard cannot be asked.
@@ -112,22 +120,26 @@ impl Checked {
         catalog: &Catalog,
         shard: ShardId,
         tables: &[Arc<TableName>],
-    ) -> Result<(), SqlError> {
+    ) -> Result<BTreeSet<LockSpace>, SqlError> {
+        let mut all = BTreeSet::new();
         for name in tables {
             let key = (shard, name.clone());
-            let known = self.tables.lock().get(&key).copied();
-            if known.is_some_and(|(epoch, at)| epoch == catalog.planned && at.elapsed() < CHECK_AGE)
+            if let Some(known) = self.tables.lock().get(&key)
+                && known.epoch == catalog.planned
+                && known.at.elapsed() < CHECK_AGE
             {
+                all.extend(&known.children);
                 continue;
             }
-            check(control, catalog, shard, &name.database, &name.table).await?;
+            let children = check(control, catalog, shard, &name.database, &name.table).await?;
+            all.extend(&children);
             let mut tables = self.tables.lock();
             if tables.len() >= CHECKED_MAX {
                 tables.clear();
             }
-            tables.insert(key, (catalog.planned, Instant::now()));
+            tables.insert(key, Known { epoch: catalog.planned, at: Instant::now(), children });
         }
-        Ok(())
+        Ok(all)
     }
 }
 
@@ -137,7 +149,7 @@ async fn check(
     shard: ShardId,
     database: &str,
     table: &str,
-) -> Result<(), SqlError> {
+) -> Result<Vec<LockSpace>, SqlError> {
     let lost = |error: ControlError| {
         SqlError::shard_unreachable(&shard_name(catalog, shard), &error.to_string())
     };
@@ -149,11 +161,18 @@ async fn check(
     found.check().map_err(|error| refusal(&error))?;
     let own = space_of(catalog, database, table);
     let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
+    // Of no other table all writers come here.
+    let is_broadcast =
+        catalog.table(database, table).is_some_and(|table| table.kind == TableKind::Broadcast);
+    let mut spaces = Vec::new();
     for child in text_rows(children) {
         let text = |place: usize| child.get(place).and_then(Option::as_deref).unwrap_or_default();
         let (constraint, child_database, child_table) = (text(0), text(1), text(2));
         let theirs = space_of(catalog, child_database, child_table);
-        if theirs != own || own.is_none() {
+        // Writers in other databases may not look for locks.
+        if let Some(theirs) = theirs.filter(|_| is_broadcast && child_database == database) {
+            spaces.push(theirs);
+        } else if theirs != own || own.is_none() {
             return Err(SqlError::not_undoable(
                 &format!(
                     "{database}.{table} is referenced by the foreign key {constraint} of \
@@ -164,7 +183,7 @@ async fn check(
             ));
         }
     }
-    Ok(())
+    Ok(spaces)
 }
 
 fn children_of(database: &str, table: &str) -> String {

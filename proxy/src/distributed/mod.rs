@@ -42,7 +42,7 @@ pub(crate) mod telemetry;
 use crate::{
     backend::PoolSet,
     error::SqlError,
-    txn::{forget::Committed, xid::Incarnation},
+    txn::{forget::Committed, lock_key::LockSpace, xid::Incarnation},
 };
 use audit::follow::Findings;
 use barrier::Barriers;
@@ -58,6 +58,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::TableName;
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -164,7 +165,7 @@ impl Distributed {
         self.setup.readiness(shard, replicas).await
     }
 
-    /// Whether what a branch on this shard changes in these tables can be undone.
+    /// Whether what a branch on this shard changes in these tables can be undone, and which spaces it must lock for that.
     ///
     /// # Errors
     /// The first table that cannot, why, and what to do; or the shard cannot be asked.
@@ -173,7 +174,7 @@ impl Distributed {
         catalog: &Catalog,
         shard: ShardId,
         tables: &[Arc<TableName>],
-    ) -> Result<(), SqlError> {
+    ) -> Result<BTreeSet<LockSpace>, SqlError> {
         let checked = &self.recovery.settler.checked;
         checked.undoable(&self.control, catalog, shard, tables).await
     }

@@ -329,13 +329,14 @@ impl ShownAs {
             Self::Own => None,
             Self::Columns(columns) => {
                 let known = columns.get(place)?.as_ref()?;
-                let ColumnDefinition { name, kind, flags, .. } =
+                let ColumnDefinition { name, kind, flags, charset, length, .. } =
                     ColumnDefinition::decode(payload).ok()?;
                 // Its values come as what they are there.
                 let kind = if known.kind.layout() == kind.layout() { known.kind } else { kind };
                 // Totals have no key.
                 let flags = known.flags & (flags | !NOT_NULL);
-                Some(ColumnDefinition { name, kind, flags, ..known.clone() })
+                let length = if charset == known.charset { known.length } else { length };
+                Some(ColumnDefinition { name, kind, flags, charset, length, ..known.clone() })
             }
             Self::Derived { columns, reads_through } => {
                 let own = ColumnDefinition::decode(payload).ok();

@@ -171,11 +171,21 @@ impl Session {
         }
         let header = header_packets(visible, self.client.capabilities, self.status(position));
         let mut rows_sent = 0;
-        let mut header = Some(header);
-        while let Some(row) = self.next_merged(&mut merger, sources).await? {
-            if let Some(header) = header.take() {
-                self.client.queue_all(&header);
-            }
+        // Until the client has some of it, the merge may be given up.
+        let (mut first, mut bytes) = (Vec::new(), 0);
+        while bytes < FLUSH_BYTES
+            && let Some(row) = self.next_merged(&mut merger, sources).await?
+        {
+            bytes += row.len();
+            // Its hidden columns may be long, and must not be kept with it.
+            first.push(if plan.merge.hidden > 0 { Bytes::copy_from_slice(&row) } else { row });
+        }
+        self.client.queue_all(&header);
+        let mut first = first.into_iter();
+        while let Some(row) = match first.next() {
+            None => self.next_merged(&mut merger, sources).await.map_err(too_late)?,
+            row => row,
+        } {
             if let Some(summed) = &mut self.summed {
                 match protocol {
                     Protocol::Text => summed.add(&row),
@@ -187,9 +197,6 @@ impl Session {
             if self.client.connection.unsent() >= FLUSH_BYTES {
                 self.client.flush(&self.registration.kill).await?;
             }
-        }
-        if let Some(header) = header.take() {
-            self.client.queue_all(&header);
         }
         self.values.found_rows = rows_sent;
         self.values.row_count = -1;
@@ -218,7 +225,13 @@ impl Session {
             .within(&self.shared.merging);
         for index in 0..sources.all.len() {
             let columns = self.read_head(sources, index).await?;
-            merger.columns(index, &columns).map_err(merge_error)?;
+            merger.columns(index, &columns).map_err(|error| match error {
+                // A user variable that is NULL has the type that it last had on each connection.
+                MergeError::ColumnsDiffer { .. } | MergeError::NeedsServer => {
+                    SqlError::unmerged(error.to_string()).into()
+                }
+                error => merge_error(error),
+            })?;
         }
         Ok(merger)
     }
@@ -230,7 +243,15 @@ impl Session {
         sources: &mut Sources,
     ) -> Result<Option<Bytes>, Failure> {
         loop {
-            match merger.step().map_err(merge_error)? {
+            let step = merger.step().map_err(|error| {
+                match matches!(error, MergeError::NotSorted { .. })
+                    || (merger.depends_on_order() && is_too_large(&error))
+                {
+                    true => SqlError::unmerged(error.to_string()).into(),
+                    false => merge_error(error),
+                }
+            });
+            match step? {
                 Step::Row(row) => return Ok(Some(row)),
                 Step::Need(wanted) => self.feed(sources, merger, wanted).await?,
                 Step::Done => return Ok(None),
@@ -527,12 +548,24 @@ pub(super) async fn drain(
     }
 }
 
+fn too_late(failure: Failure) -> Failure {
+    match failure {
+        Failure::Sql(error) if error.is_unmerged() => SqlError::internal(format!(
+            "{}. Hint: servers order long texts by their beginnings: ORDER BY LEFT(text, 200)",
+            error.message_text()
+        ))
+        .into(),
+        failure => failure,
+    }
+}
+
+fn is_too_large(error: &MergeError) -> bool {
+    use MergeError::{NeedsServer, NoRoom, TooManyBytes, TooManyRows};
+    matches!(error, TooManyRows { .. } | TooManyBytes { .. } | NoRoom | NeedsServer)
+}
+
 fn merge_error(error: MergeError) -> Failure {
-    let too_large = matches!(
-        error,
-        MergeError::TooManyRows { .. } | MergeError::TooManyBytes { .. } | MergeError::NoRoom
-    );
-    if too_large {
+    if is_too_large(&error) {
         let text = format!(
             "{error}. Hint: narrow the statement by WHERE or LIMIT, or raise limits.merge_bytes_max"
         );

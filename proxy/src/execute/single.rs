@@ -64,7 +64,9 @@ impl SingleRun<'_> {
     fn end_packet(&self) -> EndPacket {
         match self.insert_id {
             _ if self.held => EndPacket::Hold,
-            InsertId::Generated(_) | InsertId::Explicit { .. } => EndPacket::Hold,
+            InsertId::Generated(_) | InsertId::Offered { .. } | InsertId::Explicit { .. } => {
+                EndPacket::Hold
+            }
             InsertId::None | InsertId::FromServer => EndPacket::Forward,
         }
     }
@@ -397,8 +399,10 @@ impl Session {
             if let (InsertId::Generated(id), true) = (run.insert_id, ok.affected_rows > 0) {
                 ok.last_insert_id = id;
             }
-            if let InsertId::Explicit { shown, .. } = run.insert_id {
-                ok.last_insert_id = shown;
+            if let InsertId::Offered { first, count, .. } = run.insert_id
+                && (first..first + count).contains(&ok.last_insert_id)
+            {
+                ok.last_insert_id = first;
             }
             if run.position == Position::MoreFollow {
                 ok.status = ok.status | Status::MORE_RESULTS;
@@ -431,7 +435,19 @@ impl Session {
             return;
         }
         match insert_id {
-            InsertId::Generated(id) if end.affected_rows > 0 => self.values.last_insert_id = id,
+            InsertId::Generated(id) if end.affected_rows > 0 || end.rows > 0 => {
+                self.values.last_insert_id = id
+            }
+            InsertId::Offered { first, count, is_set } => match end.last_insert_id {
+                id if (first..first + count).contains(&id) => self.values.last_insert_id = first,
+                id @ 1.. if is_set => self.values.last_insert_id = id,
+                _ => {}
+            },
+            InsertId::Explicit { shown, is_set: true, .. }
+                if ![0, shown].contains(&end.last_insert_id) =>
+            {
+                self.values.last_insert_id = end.last_insert_id;
+            }
             // LAST_INSERT_ID(expr) of an UPDATE comes in the OK packet too.
             InsertId::FromServer | InsertId::None if end.last_insert_id > 0 => {
                 self.values.last_insert_id = end.last_insert_id;
@@ -448,7 +464,12 @@ impl Session {
     pub(crate) async fn fetch_warnings(&mut self, connection: &mut BackendConnection, count: u16) {
         let limits = crate::backend::TextLimits::default();
         match connection.query_rows(WARNINGS_SQL, limits).await {
-            Ok(result) => self.diagnostics.extend(result),
+            Ok(result) => {
+                // A server counts more than it keeps.
+                let kept = u16::try_from(result.rows.len()).unwrap_or(u16::MAX);
+                self.diagnostics.extend(result);
+                self.diagnostics.count_only(count.saturating_sub(kept));
+            }
             Err(error) => {
                 tracing::debug!(%error, "cannot fetch the warnings of a statement");
                 self.diagnostics.count_only(count);

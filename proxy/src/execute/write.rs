@@ -99,8 +99,8 @@ impl Session {
         }
         let written = self.write_with_indexes(plan, Steps::new(own), &catalog).await;
         drop(catalog);
-        let done = if own { self.end_statement(written).await? } else { written? };
-        self.answer_write(plan, &done, position)
+        let (done, insert_id) = if own { self.end_statement(written).await? } else { written? };
+        self.answer_write(plan, &done, insert_id, position)
     }
 
     /// The rows first: what a server refuses in them is what one server would say.
@@ -109,14 +109,11 @@ impl Session {
         plan: &Write,
         mut steps: Steps,
         catalog: &Catalog,
-    ) -> Result<Vec<OkPacket>, Failure> {
+    ) -> Result<(Vec<OkPacket>, InsertId), Failure> {
         let found = self.found_before(plan).await?;
         let done = self.write_parts(plan, |shard| steps.undone(shard), true).await?;
-        if plan.indexes.is_empty() && found.is_empty() {
-            return Ok(done);
-        }
         steps.wrote(plan);
-        let indexed = async {
+        let rest = async {
             for rows in &plan.indexes {
                 let write = Write::step(rows.parts.clone());
                 let written = self.write_parts(&write, |shard| steps.undone(shard), false).await;
@@ -126,13 +123,44 @@ impl Session {
             for (follow, before) in plan.follows.iter().zip(found) {
                 self.change_index(follow, before, &mut steps, catalog).await?;
             }
-            Ok(())
+            self.taken_id(plan, &done).await
         };
-        if let Err(failure) = indexed.await {
+        let rest = rest.await;
+        if rest.is_err() {
             self.undo_steps(&steps).await;
-            return Err(failure);
         }
-        Ok(done)
+        Ok((done, rest?))
+    }
+
+    /// The plan's insert id; of offered ones that of the first new row, if there is one.
+    async fn taken_id(&mut self, plan: &Write, done: &[OkPacket]) -> Result<InsertId, Failure> {
+        let InsertId::Offered { first, count, .. } = plan.insert_id else {
+            return Ok(plan.insert_id);
+        };
+        let copies = if plan.affected == Affected::Copies { 1 } else { done.len() };
+        let is_new = |ok: &OkPacket| {
+            (first..first + count).contains(&ok.last_insert_id)
+                && (ok.info.is_empty()
+                    || memchr::memmem::find(&ok.info, b"Duplicates: 0 ").is_some())
+        };
+        let affected: u64 = done.iter().take(copies).map(|ok| ok.affected_rows).sum();
+        if affected == count && done.iter().all(is_new) {
+            return Ok(InsertId::Generated(first));
+        }
+        let Some(taken) = plan.taken.as_ref().filter(|_| affected > 0) else {
+            return Ok(plan.insert_id);
+        };
+        let mut ids = Vec::new();
+        for part in plan.parts.iter().take(copies) {
+            let values = self
+                .ask_branch(part.shard, taken.as_bytes())
+                .await?
+                .into_iter()
+                .flatten()
+                .flatten();
+            ids.extend(values.filter_map(|id| std::str::from_utf8(&id).ok()?.parse::<u64>().ok()));
+        }
+        Ok(ids.into_iter().min().map_or(plan.insert_id, InsertId::Generated))
     }
 
     /// Ends the transaction of a statement that is one of its own.
@@ -325,6 +353,7 @@ impl Session {
         &mut self,
         plan: &Write,
         done: &[OkPacket],
+        insert_id: InsertId,
         position: Position,
     ) -> Result<(), Failure> {
         let packets = || done.iter();
@@ -345,18 +374,20 @@ impl Session {
             Affected::Sum => packets().map(|ok| ok.info.clone()).collect(),
             Affected::Copies => packets().map(|ok| ok.info.clone()).take(1).collect(),
         };
-        let last_insert_id = match plan.insert_id {
+        let last_insert_id = match insert_id {
             InsertId::None => 0,
-            InsertId::FromServer => {
+            InsertId::FromServer | InsertId::Offered { .. } => {
                 packets().map(|ok| ok.last_insert_id).find(|id| *id > 0).unwrap_or(0)
             }
             InsertId::Generated(id) if affected_rows > 0 => id,
-            InsertId::Generated(_) => 0,
-            InsertId::Explicit { shown, .. } => shown,
+            InsertId::Explicit { shown, .. } if affected_rows > 0 => shown,
+            InsertId::Generated(_) | InsertId::Explicit { .. } => 0,
         };
         self.values.row_count = affected_rows as i64;
-        if matches!(plan.insert_id, InsertId::Generated(_) | InsertId::FromServer)
-            && last_insert_id > 0
+        if matches!(
+            insert_id,
+            InsertId::Generated(_) | InsertId::Offered { is_set: true, .. } | InsertId::FromServer
+        ) && last_insert_id > 0
         {
             self.values.last_insert_id = last_insert_id;
         }

@@ -2,28 +2,32 @@
 
 use super::{
     MergeError,
+    concatenation::{Concatenation, Texts},
     decimal::{ExactSum, print_average, print_sum},
     distinct::ValueSets,
     double,
     key::{Comparison, Part, compare_parts, double_of, integer_of_bytes, integer_of_text},
     layout::{Domain, Layout, RowFormat},
     row::Row,
+    variance::Variance,
 };
-use shardline_router::plan::{AggregateColumn, BitFold, MergeFunction};
+use shardline_router::plan::{AggregateColumn, BitFold, Dispersion, MergeFunction};
 use std::cmp::Ordering;
 
 /// An [`AggregateColumn`] with the columns' places.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Aggregate {
     /// The column that is filled.
     pub(crate) column: usize,
     function: Function,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 enum Function {
     Count,
-    Sum,
+    Sum {
+        value: usize,
+    },
     Average {
         sum: usize,
         count: usize,
@@ -33,6 +37,13 @@ enum Function {
         wanted: Ordering,
     },
     Bits(BitFold),
+    Dispersion {
+        kind: Dispersion,
+        count: usize,
+        mean: usize,
+        variance: usize,
+    },
+    Concatenation(Concatenation),
     /// Of values that are new in the set of this number.
     CountDistinct {
         set: usize,
@@ -55,6 +66,8 @@ pub(crate) enum State {
     Average(Option<Total>, i128),
     Extreme(Option<Box<(Row, Part)>>),
     Bits(u64),
+    Variance(Dispersion, Variance),
+    Texts(Texts),
 }
 
 /// A sum of what was not NULL.
@@ -74,10 +87,20 @@ impl Aggregate {
         let column = layout.index_of(aggregate.column)?;
         let function = match &aggregate.function {
             MergeFunction::SumOfCounts => Function::Count,
-            MergeFunction::Sum => Function::Sum,
+            MergeFunction::Sum => Function::Sum { value: column },
+            MergeFunction::SumOf(value) => Function::Sum { value: layout.index_of(*value)? },
             MergeFunction::Bits(fold) => Function::Bits(*fold),
             MergeFunction::Average { sum, count } => {
                 Function::Average { sum: layout.index_of(*sum)?, count: layout.index_of(*count)? }
+            }
+            MergeFunction::Dispersion(kind, of) => Function::Dispersion {
+                kind: *kind,
+                count: layout.index_of(of.count)?,
+                mean: layout.index_of(of.mean)?,
+                variance: layout.index_of(of.variance)?,
+            },
+            MergeFunction::Concatenation(plan) => {
+                Function::Concatenation(Concatenation::new(layout, plan)?)
             }
             MergeFunction::Min { by } => {
                 Function::Extreme { by: Comparison::of_column(layout, by)?, wanted: Ordering::Less }
@@ -104,8 +127,10 @@ impl Aggregate {
     pub(crate) fn start(&self) -> State {
         match self.function {
             Function::Count | Function::CountDistinct { .. } => State::Count(0),
-            Function::Sum | Function::SumDistinct { .. } => State::Sum(None),
+            Function::Sum { .. } | Function::SumDistinct { .. } => State::Sum(None),
             Function::Average { .. } | Function::AverageDistinct { .. } => State::Average(None, 0),
+            Function::Dispersion { kind, .. } => State::Variance(kind, Variance::default()),
+            Function::Concatenation(_) => State::Texts(Texts::new()),
             Function::Extreme { .. } => State::Extreme(None),
             Function::Bits(BitFold::And) => State::Bits(u64::MAX),
             Function::Bits(BitFold::Or | BitFold::Xor) => State::Bits(0),
@@ -122,16 +147,16 @@ impl Aggregate {
         new: &[bool],
     ) -> Result<usize, MergeError> {
         let is_new = |set: usize| new.get(set).copied().unwrap_or_default();
-        match (self.function, state) {
+        match (&self.function, state) {
             (Function::Count, State::Count(count)) => {
                 *count += integer(layout, row, self.column)?.unwrap_or(0);
             }
-            (Function::Sum, State::Sum(total)) => add_to(total, layout, row, self.column)?,
-            (Function::Average { sum, count }, State::Average(total, counted)) => {
+            (&Function::Sum { value }, State::Sum(total)) => add_to(total, layout, row, value)?,
+            (&Function::Average { sum, count }, State::Average(total, counted)) => {
                 add_to(total, layout, row, sum)?;
                 *counted += integer(layout, row, count)?.unwrap_or(0);
             }
-            (Function::Extreme { by, wanted }, State::Extreme(best)) => {
+            (&Function::Extreme { by, wanted }, State::Extreme(best)) => {
                 let part = by.part(layout, row)?;
                 let better = match (&part, best.as_deref()) {
                     (Part::Null, _) => false,
@@ -156,36 +181,36 @@ impl Aggregate {
                     (_, None) => {}
                 }
             }
-            (Function::CountDistinct { set }, State::Count(count)) => {
+            (&Function::CountDistinct { set }, State::Count(count)) => {
                 *count += i128::from(is_new(set));
             }
-            (Function::SumDistinct { set, value }, State::Sum(total)) => {
+            (&Function::SumDistinct { set, value }, State::Sum(total)) => {
                 if is_new(set) {
                     add_to(total, layout, row, value)?;
                 }
             }
-            (Function::AverageDistinct { set, value }, State::Average(total, counted)) => {
+            (&Function::AverageDistinct { set, value }, State::Average(total, counted)) => {
                 if is_new(set) {
                     add_to(total, layout, row, value)?;
                     *counted += 1;
                 }
             }
+            (&Function::Dispersion { count, mean, variance, .. }, State::Variance(_, whole)) => {
+                if let Some(count @ 1..) = integer(layout, row, count)? {
+                    whole.add(
+                        count as f64,
+                        moment(layout, row, mean)?,
+                        moment(layout, row, variance)?,
+                    );
+                }
+            }
+            (Function::Concatenation(function), State::Texts(texts)) => {
+                if row.value(self.column).is_some() {
+                    return function.add(layout, texts, row);
+                }
+            }
             // `start` makes the state that belongs to the function.
-            (
-                Function::Count
-                | Function::Sum
-                | Function::Average { .. }
-                | Function::Extreme { .. }
-                | Function::Bits(_)
-                | Function::CountDistinct { .. }
-                | Function::SumDistinct { .. }
-                | Function::AverageDistinct { .. },
-                State::Count(_)
-                | State::Sum(_)
-                | State::Average(..)
-                | State::Extreme(_)
-                | State::Bits(_),
-            ) => debug_assert!(false, "the state is not the function's"),
+            _ => debug_assert!(false, "the state is not the function's"),
         }
         Ok(0)
     }
@@ -220,6 +245,14 @@ impl Aggregate {
                 let text = print_average(&sum.total(), count, decimals, column)?;
                 Ok(text.map(String::into_bytes))
             }
+            State::Variance(kind, whole) => match whole.of(kind) {
+                Some(value) if !value.is_finite() => Err(MergeError::NeedsServer),
+                value => Ok(value.map(|value| double(layout, column, value))),
+            },
+            State::Texts(texts) => match &self.function {
+                Function::Concatenation(function) => function.finish(layout, texts, column),
+                _ => Err(MergeError::Value { column }),
+            },
             State::Extreme(Some(best)) => Ok(best.0.value(column).map(<[u8]>::to_vec)),
         }
     }
@@ -263,7 +296,16 @@ fn exact(total: &mut Option<Total>, column: usize) -> Result<&mut ExactSum, Merg
     }
 }
 
-fn integer(layout: &Layout, row: &Row, column: usize) -> Result<Option<i128>, MergeError> {
+fn moment(layout: &Layout, row: &Row, column: usize) -> Result<f64, MergeError> {
+    let value = row.value(column).ok_or(MergeError::NeedsServer)?;
+    double_of(value, layout.columns[column].wire, layout.format).ok_or(MergeError::NeedsServer)
+}
+
+pub(super) fn integer(
+    layout: &Layout,
+    row: &Row,
+    column: usize,
+) -> Result<Option<i128>, MergeError> {
     let Some(value) = row.value(column) else { return Ok(None) };
     let parsed = match (layout.columns[column].domain, layout.format) {
         (Domain::Integer { unsigned }, RowFormat::Binary) => integer_of_bytes(value, unsigned),

@@ -38,6 +38,9 @@ impl Comparison {
     pub(crate) fn of_column(layout: &Layout, column: &SortColumn) -> Result<Self, MergeError> {
         let place = |column: Option<_>| column.map(|column| layout.index_of(column)).transpose();
         let value = layout.index_of(column.value)?;
+        if layout.columns[value].is_json {
+            return Err(MergeError::NeedsServer);
+        }
         // Some functions of times weigh as their text, which sorts otherwise than they do.
         let is_text = layout.columns[value].domain == Domain::Bytes;
         Ok(Comparison {

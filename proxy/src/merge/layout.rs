@@ -47,6 +47,8 @@ pub(crate) struct Column {
     pub(crate) domain: Domain,
     pub(crate) wire: ValueLayout,
     pub(crate) decimals: u8,
+    /// MySQL compares them by what they mean, and not by their weights.
+    pub(crate) is_json: bool,
 }
 
 /// All columns.
@@ -112,5 +114,10 @@ fn column_of(definition: &ColumnDefinition) -> Option<Column> {
         },
         ValueLayout::Nothing => Domain::Bytes,
     };
-    Some(Column { domain, wire, decimals: definition.decimals })
+    Some(Column {
+        domain,
+        wire,
+        decimals: definition.decimals,
+        is_json: definition.kind == ColumnType::Json,
+    })
 }

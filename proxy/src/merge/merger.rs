@@ -128,6 +128,11 @@ impl Merger {
         Ok(())
     }
 
+    /// See [`Merge::depends_on_order`].
+    pub fn depends_on_order(&self) -> bool {
+        self.plan.depends_on_order()
+    }
+
     /// The client's columns, once any source's are known.
     pub fn visible_columns(&self) -> Option<&[ColumnDefinition]> {
         self.definitions.as_deref()

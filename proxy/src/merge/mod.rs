@@ -6,6 +6,7 @@
 //! two floats that differ further right are one to DISTINCT and GROUP BY.
 
 mod aggregate;
+mod concatenation;
 mod decimal;
 mod distinct;
 mod double;
@@ -19,7 +20,9 @@ mod ordered;
 mod row;
 #[cfg(test)]
 mod test_rows;
+mod variance;
 
+pub(crate) use double::DECIMALS_NOT_FIXED;
 pub use layout::RowFormat;
 pub use merger::{Merger, Step, Wanted};
 
@@ -77,6 +80,9 @@ pub enum MergeError {
         "the statements that merge rows at this moment need more than {FULL_MERGES} times what one may have"
     )]
     NoRoom,
+    /// A text has to be cut or is ordered by NULL, JSON is compared, or a double overflows: what becomes of that is a server's matter.
+    #[error("these values cannot be merged")]
+    NeedsServer,
     /// A SUM has more than the 65 digits of a DECIMAL, or a COUNT more than 64 bits.
     #[error("the total of result column {column} is out of range")]
     OutOfRange {

@@ -38,7 +38,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let mut prepared = self.statements.lend(id)?;
         self.registration.begin("Execute", &prepared.sql, now);
+        let own = self.enter_database(prepared.database.as_deref());
         let outcome = Box::pin(self.execute_rows(&mut prepared, payload, now)).await;
+        self.enter_database(own.as_deref());
         self.statements.put_back(id, prepared);
         outcome
     }

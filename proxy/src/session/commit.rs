@@ -125,8 +125,12 @@ impl Session {
     }
 
     /// Several written shards.
-    async fn commit_everywhere(&mut self, finish: Finish, written: Written) -> Result<(), Failure> {
-        let admitted = self.admit_everywhere(&finish.writers, &written).await;
+    async fn commit_everywhere(
+        &mut self,
+        finish: Finish,
+        mut written: Written,
+    ) -> Result<(), Failure> {
+        let admitted = self.admit_everywhere(&finish.writers, &mut written).await;
         let (anchor, catalog) = match admitted {
             Ok(admitted) => admitted,
             Err(error) => {
@@ -179,7 +183,7 @@ impl Session {
     async fn admit_everywhere(
         &self,
         writers: &[ShardId],
-        written: &Written,
+        written: &mut Written,
     ) -> Result<(ShardId, Arc<Catalog>), SqlError> {
         let distributed = &self.shared.distributed;
         let databases = written.databases();
@@ -204,7 +208,9 @@ impl Session {
             // What the anchor does is never undone.
             if *shard != anchor {
                 let tables = written.on(*shard).tables;
-                distributed.undoable(&catalog, *shard, &tables).await?;
+                for space in distributed.undoable(&catalog, *shard, &tables).await? {
+                    written.lock(space)?;
+                }
             }
         }
         Ok((anchor, catalog))

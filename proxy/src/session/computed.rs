@@ -17,6 +17,7 @@ use crate::{
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
+    naming,
     plan::{Apart, Compute, First, Rehearsal, ShardSql, Single},
     template::INSERT_ID_VARIABLE,
 };
@@ -30,11 +31,12 @@ const COUNTS_FOUND_ROWS: &[u8] = b"SQL_CALC_FOUND_ROWS";
 /// In the text for a shard it has an argument: without one the session's value stands there.
 const SETS_INSERT_ID: &[u8] = b"LAST_INSERT_ID(";
 
-/// Whether a statement makes new rows and does nothing with those that are there.
+/// Whether a statement makes new rows, shows none, and does nothing with those that are there.
 fn is_plain_insert(sql: &[u8], mode: SqlMode) -> bool {
     Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
         let is = |index: usize, word: &str| tokens.is_keyword(index, word);
-        let others = |index: usize| is(index, "IGNORE") || is(index, "DUPLICATE");
+        let others =
+            |index: usize| is(index, "IGNORE") || is(index, "DUPLICATE") || is(index, "RETURNING");
         is(0, "INSERT") && !(1..tokens.len()).any(others)
     })
 }
@@ -147,7 +149,7 @@ impl Session {
         plan: &Compute,
         sql: &[u8],
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut text, mut copied) = (Vec::with_capacity(sql.len()), 0);
+        let mut edits = Vec::new();
         for First { text: place, is_list } in &plan.first {
             let Some(inner) = sql.get(place.start + 1..place.end - 1) else { return Ok(None) };
             let value = match *is_list {
@@ -161,12 +163,9 @@ impl Session {
                 Err(Stopped::Ended(failure)) => return Err(failure),
             };
             let Some(value) = value else { return Ok(None) };
-            text.extend_from_slice(&sql[copied..place.start]);
-            text.extend_from_slice(format!(" {value} ").as_bytes());
-            copied = place.end;
+            edits.push((place.clone(), value.into_bytes()));
         }
-        text.extend_from_slice(&sql[copied..]);
-        Ok(Some(text))
+        Ok(Some(naming::replaced(sql, self.mode, edits)))
     }
 
     /// The values of a query's one column as a list; None where they cannot be written as one.

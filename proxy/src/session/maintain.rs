@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// The shards that are asked anything, with their names.
-    fn asked_shards(&self) -> Vec<(ShardId, String)> {
+    pub(super) fn asked_shards(&self) -> Vec<(ShardId, String)> {
         let catalog = self.catalog();
         let asked = catalog.shards.values().filter(|shard| !catalog.is_joining(shard.id));
         asked.map(|shard| (shard.id, shard.name.clone())).collect()

@@ -39,6 +39,7 @@ mod query;
 mod reads;
 mod repeat;
 mod replicas;
+mod rewritten;
 mod rights;
 mod routine;
 mod sample;
@@ -62,6 +63,7 @@ mod temporary;
 pub mod transaction;
 pub(crate) mod transactions;
 pub(crate) mod trigger;
+mod unlimited;
 pub(crate) mod written;
 
 use crate::{

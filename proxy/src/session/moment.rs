@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{error::SqlError, state::SqlLiteral};
 use shardline_model::id::ShardId;
-use shardline_router::plan::Plan;
+use shardline_router::plan::{DdlKind, Plan};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const TIMESTAMP: &str = "timestamp";
@@ -17,9 +17,9 @@ pub(super) fn is_on_several(plan: &Plan) -> bool {
     match plan {
         Plan::Scatter(_) | Plan::Compute(_) => true,
         Plan::Write(write) => write.parts.len() > 1 || write.load.is_some(),
-        Plan::Single(_) | Plan::Rehearse(_) | Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => {
-            false
-        }
+        // Rows get the default of a new column.
+        Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
+        Plan::Single(_) | Plan::Rehearse(_) | Plan::Session(_) | Plan::Refuse(_) => false,
     }
 }
 

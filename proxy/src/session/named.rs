@@ -11,6 +11,7 @@ use crate::error::SqlError;
 use bytes::Bytes;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
+    naming,
     plan::{Argument, PreparedText, Refusal},
 };
 
@@ -28,7 +29,7 @@ impl Session {
             return Err(SqlError::not_preparable().into());
         }
         let parameters = self.examined(&text, Protocol::Text).await?.parameters.len();
-        self.statements.insert_named(name, Bytes::from(text), parameters)?;
+        self.statements.insert_named(name, Bytes::from(text), parameters, self.state.database())?;
         Ok(())
     }
 
@@ -73,10 +74,15 @@ impl Session {
         arguments: &[Argument],
         position: Position,
     ) -> Result<(), Failure> {
-        let Some((sql, parameters)) = self.statements.named(name) else {
+        let Some(prepared) = self.statements.named(name) else {
             return Err(SqlError::unknown_statement(name, "EXECUTE").into());
         };
-        self.execute_with(&sql, parameters, arguments, position).await
+        let (sql, parameters, database) =
+            (prepared.sql.clone(), prepared.parameters, prepared.database.clone());
+        let own = self.enter_database(database.as_deref());
+        let done = self.execute_with(&sql, parameters, arguments, position).await;
+        self.enter_database(own.as_deref());
+        done
     }
 
     async fn execute_with(
@@ -170,24 +176,20 @@ pub(super) fn with_values(
 ) -> Result<Vec<u8>, SqlError> {
     let unreadable = |error: shardline_router::lexer::LexError| SqlError::refused(&error.into());
     let tokens = Lexer::tokenize(sql, mode).map_err(unreadable)?;
-    let mut text = Vec::with_capacity(sql.len() + 32 * values.len());
-    let mut copied = 0;
     let is_parameter = |index: &usize| tokens.kind(*index) == Some(TokenKind::Parameter);
+    let mut edits = Vec::with_capacity(values.len());
     for (index, value) in (0..tokens.len()).filter(is_parameter).zip(values) {
-        let span = tokens[index].span.range();
-        text.extend_from_slice(&sql[copied..span.start]);
-        // Spaces keep the value apart from what stands beside the parameter.
-        text.push(b' ');
-        let count = counts_rows(&tokens, index).then(|| count_of(value.as_ref())).flatten();
-        match count {
-            Some(count) => text.extend_from_slice(count.to_string().as_bytes()),
-            None => text.extend_from_slice(value.as_ref()),
+        let (value, counts) = (value.as_ref(), counts_rows(&tokens, index));
+        if counts && value.starts_with(b"-") {
+            return Err(SqlError::wrong_arguments("EXECUTE"));
         }
-        text.push(b' ');
-        copied = span.end;
+        let count = counts.then(|| count_of(value)).flatten();
+        edits.push((
+            tokens[index].span.range(),
+            count.map_or_else(|| value.to_vec(), |count| count.to_string().into_bytes()),
+        ));
     }
-    text.extend_from_slice(&sql[copied..]);
-    Ok(text)
+    Ok(naming::replaced(sql, mode, edits))
 }
 
 /// Whether a parameter stands in LIMIT, which takes digits alone.
@@ -197,7 +199,7 @@ fn counts_rows(tokens: &Tokens<'_>, index: usize) -> bool {
     };
     let behind_comma =
         index.checked_sub(1).and_then(|before| tokens.kind(before)) == Some(TokenKind::Comma);
-    is(1, "LIMIT") || is(1, "OFFSET") || (behind_comma && is(3, "LIMIT"))
+    is(1, "LIMIT") || is(1, "OFFSET") || is(2, "FETCH") || (behind_comma && is(3, "LIMIT"))
 }
 
 /// The number that a variable's value is there.

@@ -55,7 +55,7 @@ pub(super) enum Unplanned {
     /// The client is told.
     Refused(SqlError),
     /// These sequence numbers have to be waited for.
-    NeedsIds { table: TableId, count: u64 },
+    NeedsIds { table: TableId, count: u64, above: u64 },
     /// These moves hold what it touches.
     Held(SmallVec<[Seen; 1]>),
     /// Sessions have locked what it touches.

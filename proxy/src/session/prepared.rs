@@ -26,6 +26,8 @@ const LATEST: u32 = u32::MAX;
 pub(crate) struct Prepared {
     /// The client's text.
     pub(crate) sql: Bytes,
+    /// The database that it was prepared in, and runs in.
+    pub(super) database: Option<Box<str>>,
     /// How many `?` it has.
     pub(crate) parameters: usize,
     /// The parameter types of the last execution.
@@ -127,7 +129,7 @@ impl Statements {
     }
 
     /// Keeps a statement and gives it an id.
-    pub(crate) fn insert(&mut self, sql: Bytes, parameters: usize) -> u32 {
+    pub(crate) fn insert(&mut self, sql: Bytes, parameters: usize, database: Option<&str>) -> u32 {
         self.bytes += sql.len();
         loop {
             self.last_id = self.last_id.wrapping_add(1);
@@ -137,6 +139,7 @@ impl Statements {
         }
         let prepared = Prepared {
             sql,
+            database: database.map(Into::into),
             parameters,
             types: None,
             sent: None,
@@ -212,17 +215,17 @@ impl Statements {
         name: String,
         sql: Bytes,
         parameters: usize,
+        database: Option<&str>,
     ) -> Result<(), SqlError> {
         self.check_room(sql.len())?;
-        let id = self.insert(sql, parameters);
+        let id = self.insert(sql, parameters, database);
         self.named.insert(name, id);
         Ok(())
     }
 
-    /// The text and the number of parameters of a named statement.
-    pub(crate) fn named(&self, name: &str) -> Option<(Bytes, usize)> {
-        let prepared = self.by_id.get(self.named.get(name)?)?.as_ref()?;
-        Some((prepared.sql.clone(), prepared.parameters))
+    /// That of a name.
+    pub(crate) fn named(&self, name: &str) -> Option<&Prepared> {
+        self.get(*self.named.get(name)?)
     }
 
     /// `DEALLOCATE PREPARE name`; false when there is none.
@@ -252,20 +255,20 @@ mod tests {
         let mut statements = Statements::new(&limits);
         assert!(statements.check_room(10).is_ok());
         assert!(statements.check_room(11).is_err());
-        let first = statements.insert(Bytes::from_static(b"SELECT 1"), 0);
+        let first = statements.insert(Bytes::from_static(b"SELECT 1"), 0, None);
         assert!(statements.check_room(3).is_err());
         statements.remove(first);
         statements.remove(first);
         assert!(statements.check_room(10).is_ok());
-        statements.insert(Bytes::new(), 0);
-        statements.insert(Bytes::new(), 0);
+        statements.insert(Bytes::new(), 0, None);
+        statements.insert(Bytes::new(), 0, None);
         assert_eq!(statements.check_room(0).unwrap_err().number, 1461);
     }
 
     #[test]
     fn long_data_for_no_parameter_fails_the_execution() {
         let mut statements = Statements::new(&Limits::default());
-        let id = statements.insert(Bytes::from_static(b"SELECT ?"), 1);
+        let id = statements.insert(Bytes::from_static(b"SELECT ?"), 1, None);
         statements.append_long(id, 0, b"ab");
         statements.append_long(id, 0, b"c");
         assert_eq!(statements.get_mut(id, "EXECUTE").unwrap().long.get(0), Some(&b"abc"[..]));

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     plan::{Plan, SessionStatement},
-    refusal::OF_VIEW,
+    refusal::{OF_SEARCH, OF_VIEW},
     router::Scratch,
     template::BindInput,
 };
@@ -41,7 +41,11 @@ impl Session {
         self.statements.check_room(sql.len())?;
         let statement = self.examined(sql, Protocol::Binary).await?;
         // The packet's buffer is shared with what else was received: keep a copy.
-        let id = self.statements.insert(Bytes::copy_from_slice(sql), statement.parameters.len());
+        let id = self.statements.insert(
+            Bytes::copy_from_slice(sql),
+            statement.parameters.len(),
+            self.state.database(),
+        );
         self.statements.set_latest(Some(id));
         self.answer_prepare(id, &statement);
         Ok(())
@@ -58,7 +62,7 @@ impl Session {
         let mut text = Cow::Borrowed(sql);
         let mut template = self.template(&text, &catalog, &mut scratch);
         if template.as_ref().is_err_and(|error| error.number == OF_VIEW) {
-            template = self.without_views(sql, &catalog).and_then(|written| {
+            template = self.without_views(sql, &catalog).and_then(|(written, _)| {
                 self.check_text(sql, &catalog)?;
                 text = Cow::Owned(written);
                 self.template_of_any(&text, &catalog, &mut scratch)
@@ -66,6 +70,10 @@ impl Session {
         }
         let template = match template {
             Ok(template) => template,
+            Err(error) if error.number == OF_SEARCH => {
+                self.check_text(sql, &catalog)?;
+                return self.prepare_on_shard(sql, &catalog).await;
+            }
             Err(error) => return Err(self.refusal(error, sql, &catalog).await),
         };
         let parameters = template.parameter_count();
@@ -186,6 +194,15 @@ impl Session {
         }
     }
 
+    /// Makes a database the current one; that of before, if it was another.
+    #[inline]
+    pub(super) fn enter_database(&mut self, database: Option<&str>) -> Option<Box<str>> {
+        let database = database?;
+        let before = self.state.database().filter(|before| *before != database)?.into();
+        self.state.set_database(Some(database));
+        Some(before)
+    }
+
     /// COM_STMT_EXECUTE.
     pub(super) async fn execute(
         &mut self,
@@ -196,10 +213,12 @@ impl Session {
         let mut prepared = self.statements.lend(id)?;
         self.registration.begin("Execute", &prepared.sql, now);
         prepared.cursor = None;
+        let own = self.enter_database(prepared.database.as_deref());
         let outcome = match cursor::is_wanted(payload, &prepared.sql, self.mode) {
             false => self.execute_prepared(&mut prepared, payload, now).await,
             true => Box::pin(self.open_cursor(&mut prepared, payload, now)).await,
         };
+        self.enter_database(own.as_deref());
         self.statements.put_back(id, prepared);
         outcome
     }

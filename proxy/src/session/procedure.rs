@@ -16,7 +16,7 @@ pub(crate) use context::Programs;
 use convert::Cell;
 use shardline_router::{
     plan::TableName,
-    procedure::{self, Argument, Direction, Instruction, Item, Target, Text},
+    procedure::{self, Argument, Direction, Instruction, Item, Target, Text, with_digits},
 };
 use shardline_wire::column::ColumnDefinition;
 use std::sync::Arc;
@@ -204,7 +204,10 @@ impl Session {
         query: &Text,
         into: &[Target],
     ) -> Result<(), Stopped> {
-        let mut rows = self.rows(&frame.written(query)).await?;
+        let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
+        let query = frame.written(query);
+        let query = with_digits(&query, self.mode, has_fraction).unwrap_or(query);
+        let mut rows = self.rows(&query).await?;
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::of_program(1222, b"21000", text).into());
@@ -266,8 +269,8 @@ impl Session {
         let cell = match frame.computed(value) {
             Some(number) => Cell::integer(number),
             None => {
-                let text = frame.written(value);
-                self.cell(&convert::as_query(&text, self.mode)).await?
+                self.value_for(&frame.procedure.variables[variable].kind, &frame.written(value))
+                    .await?
             }
         };
         self.put(frame, vec![(Target::Local(variable), cell)]).await
@@ -391,7 +394,7 @@ impl Session {
                     Some(value) => Cell::integer(value),
                     None => {
                         let text = caller.written(&argument.value);
-                        self.cell(&convert::as_query(&text, self.mode)).await?
+                        self.value_for(&procedure.variables[number].kind, &text).await?
                     }
                 };
                 given.push((Target::Local(number), value));
@@ -402,6 +405,7 @@ impl Session {
         let mut frame = Frame::new(procedure.clone());
         let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
         frame.conversions = kinds.collect();
+        self.prepare_conversions(&frame).await;
         let run = async {
             self.put(&mut frame, given).await?;
             self.run_program(&mut frame, protocol).await.map_err(Stopped::Ended)

@@ -24,10 +24,9 @@ use shardline_model::{
     id::{ShardId, TableId},
 };
 use shardline_router::{
-    expand::{self, Reading as ViewReading},
     lexer::Lexer,
     plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
-    refusal::OF_VIEW,
+    refusal::{OF_SEARCH, OF_VIEW},
     router::Scratch,
     template::{BindError, BindInput, Template},
     view::SessionView,
@@ -130,6 +129,9 @@ impl Session {
             Err(Unplanned::Refused(error)) if error.number == OF_VIEW => {
                 return Box::pin(self.through_views(statement, catalog)).await;
             }
+            Err(Unplanned::Refused(error)) if error.number == OF_SEARCH => {
+                return Box::pin(self.search_twice(statement, catalog)).await;
+            }
             Err(Unplanned::Refused(error)) => {
                 return Err(self.refusal(error, statement.sql, &catalog).await);
             }
@@ -140,7 +142,18 @@ impl Session {
             }
         };
         let stopped = noted.timed && self.stop_clock()?;
+        let is_unlimited = matches!(
+            noted.plan,
+            Plan::Write(_)
+                | Plan::Rehearse(_)
+                | Plan::Ddl(_)
+                | Plan::Session(SessionStatement::Call { .. })
+        );
+        let lifted = is_unlimited.then(|| self.lift_limits());
         let done = self.run_plan(noted, statement, catalog).await;
+        if let Some(lifted) = lifted {
+            self.restore_limits(lifted);
+        }
         if stopped {
             self.release_clock();
         }
@@ -212,40 +225,6 @@ impl Session {
         }
     }
 
-    /// Runs a statement with its views written out.
-    async fn through_views(
-        &mut self,
-        statement: Statement<'_>,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        let text = match self.without_views(statement.sql, &catalog) {
-            Ok(text) => text,
-            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
-        };
-        self.check_text(statement.sql, &catalog)?;
-        drop(catalog);
-        let statement = Statement { sql: &text, ..statement };
-        self.views_written = true;
-        let done = self.statement(statement, None, Instant::now()).await;
-        self.views_written = false;
-        done
-    }
-
-    /// The text with its views written out.
-    pub(super) fn without_views(
-        &self,
-        sql: &[u8],
-        catalog: &Arc<Catalog>,
-    ) -> Result<Vec<u8>, SqlError> {
-        let reading = ViewReading {
-            database: self.state.database(),
-            mode: self.mode,
-            utf8: self.state.names().client_is_utf8(),
-            catalog: &self.temporary.over_all(catalog),
-        };
-        expand::views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))
-    }
-
     /// Waits for what a plan lacks: sequence numbers, and units that change their shard.
     pub(super) async fn planned_anew(
         &mut self,
@@ -257,7 +236,10 @@ impl Session {
         loop {
             let Planned { catalog, plan } = planned;
             let plan = match plan {
-                Err(Unplanned::NeedsIds { table, count }) => {
+                Err(Unplanned::NeedsIds { table, count, above }) => {
+                    if above > 0 {
+                        self.advance(table, above).await?;
+                    }
                     self.plan_with_ids(statement, &catalog, table, count).await
                 }
                 plan => plan,
@@ -391,10 +373,12 @@ impl Session {
                     return Ok(self.noted(template, &input, plan));
                 }
                 Err(BindError::Refused(refusal)) => return Err(refused(refusal)),
-                Err(BindError::NeedsIds { table, count }) => {
-                    let ids = self.shared.sequences.take_now(table, count);
+                Err(BindError::NeedsIds { table, count, above }) => {
+                    let ids = (above == 0)
+                        .then(|| self.shared.sequences.take_now(table, count))
+                        .flatten();
                     if ids.is_none() || input.ids.is_some() {
-                        return Err(Unplanned::NeedsIds { table, count });
+                        return Err(Unplanned::NeedsIds { table, count, above });
                     }
                     input.ids = ids;
                 }
@@ -423,7 +407,9 @@ impl Session {
         let template = template.map_err(Unplanned::Refused)?;
         let plan = template.bind(&input).map_err(|error| match error {
             BindError::Refused(refusal) => refused(refusal),
-            BindError::NeedsIds { table, count } => Unplanned::NeedsIds { table, count },
+            BindError::NeedsIds { table, count, above } => {
+                Unplanned::NeedsIds { table, count, above }
+            }
         })?;
         if self.may_meet_moves(&template) {
             self.check_moves(&template, &input, &plan)?;

@@ -62,16 +62,33 @@ impl Session {
         }
     }
 
+    /// A query whose merge was given up brings its rows to one server.
+    async fn carry_out_unmerged(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
+        self.values.is_unmerged = true;
+        let planned = self.planned(&statement, None);
+        let done = self.carry_out_once(planned, statement).await;
+        self.values.is_unmerged = false;
+        done
+    }
+
     async fn carry_out_again(
         &mut self,
         mut planned: Planned,
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
         let own = !self.transaction.is_transactional() && planned.is_silent_write();
+        let was_open = self.transaction.is_open();
         let began = Instant::now();
         let mut repeats = 0;
         loop {
             let done = self.carry_out_once(planned, statement).await;
+            if let Err(Failure::Sql(error)) = &done
+                && error.is_unmerged()
+                && (self.transaction.is_open() || !was_open)
+            {
+                tracing::debug!(%error, "a merge is given up; its rows are brought to one server");
+                return Box::pin(self.carry_out_unmerged(statement)).await;
+            }
             let kill = &self.registration.kill;
             let is_victim = kill.is_deadlock();
             let left_nothing = match &done {

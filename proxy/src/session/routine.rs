@@ -39,9 +39,11 @@ impl Session {
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
         drop(catalog);
         match statement {
-            RoutineStatement::Create { routine, name, if_not_exists, text, uses } => {
+            RoutineStatement::Create { routine, name, if_not_exists, or_replace, text, uses } => {
                 let text = sql.get(text.clone()).unwrap_or_default();
-                let create = [b"CREATE ".as_slice(), text].concat();
+                let create =
+                    [if *or_replace { "CREATE OR REPLACE " } else { "CREATE " }.as_bytes(), text]
+                        .concat();
                 let Some(uses) = uses.as_deref() else {
                     return self
                         .make_everywhere(&shards, (*routine, name), &create, *if_not_exists)

@@ -97,7 +97,7 @@ impl Session {
     fn is_told_by_server(&self, single: &Single) -> bool {
         match single.insert_id {
             InsertId::None | InsertId::FromServer => true,
-            InsertId::Generated(_) => single.traits.inserts_one_row,
+            InsertId::Generated(_) | InsertId::Offered { .. } => single.traits.inserts_one_row,
             InsertId::Explicit { high, table, .. } => {
                 single.traits.inserts_one_row && self.shared.sequences.advance_now(table, high)
             }

@@ -23,6 +23,7 @@ use shardline_router::{
     plan::{Compute, Fetch, Plan, SessionList, ShardSql, ShardStatement, TableName, Target},
     refusal::OF_VIEW,
     router::{Router, Scratch},
+    search::Expansion,
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
     view::SessionView,
 };
@@ -348,6 +349,17 @@ pub(crate) fn explained(
         let reading = Reading { database, mode, utf8: true, catalog };
         let text = expand::views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
         return explained(router, &text, view, catalog, session);
+    }
+    if let Some(expansion) =
+        template.is_err().then(|| Expansion::of(sql, None, view, catalog)).flatten()
+    {
+        let mut plan =
+            explained(router, &expansion.expanded(std::iter::empty()), view, catalog, session)?;
+        plan.lines.insert(
+            0,
+            format!("first the words of: {}", String::from_utf8_lossy(&expansion.query)),
+        );
+        return Ok(plan);
     }
     let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
     let plan = plan_alone(&template, sql, scratch.literals(), catalog, session)?;

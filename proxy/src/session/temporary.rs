@@ -4,6 +4,7 @@
 
 use super::{
     Session,
+    answer::Protocol,
     ddl::{full_name, texts},
     failure::Failure,
     schema::{self, TextRow},
@@ -14,7 +15,7 @@ use crate::{
     backend::{Keeper, PooledConnection},
     error::SqlError,
     session::Position,
-    state::Names,
+    state::{Names, SqlLiteral},
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -213,7 +214,7 @@ impl Session {
         made.map(|_| ())
     }
 
-    /// CREATE TEMPORARY TABLE .. SELECT.
+    /// CREATE TEMPORARY TABLE .. SELECT. Where it is going to hide a table that the query may read, the rows wait in another one.
     async fn temporary_filled(
         &mut self,
         table: &TableName,
@@ -223,6 +224,33 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let query = text.get(filled.query.clone()).unwrap_or_default();
+        if !self.temporary.has(table)
+            && self.catalog().table(&table.database, &table.table).is_none()
+        {
+            return self.fill_temporary(table, filled, head, query, position).await;
+        }
+        let aside = TableName {
+            table: format!("_shardline_rows_{}", self.temporary.version),
+            ..table.clone()
+        };
+        let keep = [format!("CREATE TEMPORARY TABLE {} AS ", full_name(&aside)).as_bytes(), query]
+            .concat();
+        self.run_inside(&keep, Protocol::Text).await?;
+        let kept = format!("SELECT * FROM {}", full_name(&aside));
+        let made = self.fill_temporary(table, filled, head, kept.as_bytes(), position).await;
+        // The answer is told by now, and a session whose connection has broken ends.
+        let _ = self.drop_temporary(&[aside]).await;
+        made
+    }
+
+    async fn fill_temporary(
+        &mut self,
+        table: &TableName,
+        filled: &Filled,
+        head: &[u8],
+        query: &[u8],
+        position: Position,
+    ) -> Result<(), Failure> {
         // Where the session's other temporary tables are, the query is understood.
         self.temporary_home().await?;
         let catalog = self.catalog_of(query);
@@ -385,10 +413,13 @@ impl Session {
     }
 
     async fn ask_as_utf8(&mut self, shard: ShardId, sql: &str) -> Result<Vec<TextRow>, Failure> {
-        let names = self.state.names().clone();
+        let own = self.state.clone();
+        // Modes change how definitions are written.
+        let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
+        set.map_err(|error| SqlError::internal(error.to_string()))?;
         self.state.set_names(Names::utf8mb4());
         let asked = self.ask_shard(shard, sql).await;
-        self.state.set_names(names);
+        self.state = own;
         Ok(texts(asked?))
     }
 }

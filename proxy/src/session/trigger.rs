@@ -47,7 +47,7 @@ impl Session {
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
         match statement {
             TriggerStatement::Create { name, table, if_not_exists, event, body, .. } => {
-                check(&catalog, statement)?;
+                check(&catalog, statement, self.mode)?;
                 calls_no_reader(name, body, self.mode, &catalog)?;
                 drop(catalog);
                 let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
@@ -155,8 +155,8 @@ pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
 }
 
 /// Refuses a trigger that would take rows to where they are not looked for, or copies apart.
-fn check(catalog: &Catalog, statement: &TriggerStatement) -> Result<(), SqlError> {
-    let TriggerStatement::Create { table, assigned, unsteady, .. } = statement else {
+fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Result<(), SqlError> {
+    let TriggerStatement::Create { table, assigned, unsteady, body, .. } = statement else {
         return Ok(());
     };
     let Some(found) = catalog.table(&table.database, &table.table) else {
@@ -169,7 +169,8 @@ fn check(catalog: &Catalog, statement: &TriggerStatement) -> Result<(), SqlError
             format!("'{name}' has a global index, and what changes its rows is done on copies");
         return refuse(why, "drop the index, or let the application do it");
     }
-    match (&found.kind, unsteady) {
+    let stored = called::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
+    match (&found.kind, unsteady.as_deref().or(stored.then_some("a stored function"))) {
         (TableKind::Sharded(sharding), _) => {
             let keys = sharding.key_columns.iter().filter_map(|index| found.columns.get(*index));
             let is_assigned = |key: &str| assigned.iter().any(|one| one.eq_ignore_ascii_case(key));

@@ -80,11 +80,17 @@ impl Written {
         }
         for rows in &touches.rows {
             let Some((space, touched)) = touched_on(shard, rows) else { continue };
-            let added = on_shard.locks.add(space, &touched);
-            added.map_err(|TooManyLocks| SqlError::too_many_locks(&TooManyLocks.to_string()))?;
-            on_shard.check.merge(&LockCheck::of(space, &touched, &[]));
+            on_shard.add(space, &touched)?;
         }
         Ok(())
+    }
+
+    /// It locks a whole space on all of its shards, as if it had written there.
+    ///
+    /// # Errors
+    /// It locks too many keys.
+    pub(crate) fn lock(&mut self, space: LockSpace) -> Result<(), SqlError> {
+        self.shards.iter_mut().try_for_each(|(_, on_shard)| on_shard.add(space, &Touched::Unpinned))
     }
 
     /// The databases it wrote in.
@@ -138,6 +144,13 @@ impl Written {
 }
 
 impl OnShard {
+    fn add(&mut self, space: LockSpace, touched: &Touched) -> Result<(), SqlError> {
+        let added = self.locks.add(space, touched);
+        added.map_err(|TooManyLocks| SqlError::too_many_locks(&TooManyLocks.to_string()))?;
+        self.check.merge(&LockCheck::of(space, touched));
+        Ok(())
+    }
+
     /// What must be free; of what was not noted anything is assumed.
     fn check(&self) -> LockCheck {
         if self.whole { self.check.clone() } else { LockCheck::everything() }

@@ -158,20 +158,15 @@ pub struct LockCheck {
     /// These rows of `rlock`: the statement's keys, and the whole-space lock of each.
     pub keys: SmallVec<[LockKey; 4]>,
     /// Any row of `rlock` in these spaces (first and last key): for a statement that does
-    /// not pin its keys, and for the parents of foreign keys that lead out of the space.
+    /// not pin its keys, and for the children of a broadcast table.
     pub spaces: SmallVec<[(LockKey, LockKey); 1]>,
 }
 
 impl LockCheck {
-    /// What a statement on one table checks. `parents` are the spaces of tables that its
-    /// foreign keys lead to, where they differ from `space`: inserting a child of an
-    /// undecided parent would make the parent impossible to undo.
-    pub fn of(space: LockSpace, touched: &Touched, parents: &[LockSpace]) -> Self {
+    /// What a statement on one table checks.
+    pub fn of(space: LockSpace, touched: &Touched) -> Self {
         let mut check = Self::default();
         check.add(space, touched);
-        for parent in parents {
-            check.add(*parent, &Touched::Unpinned);
-        }
         check
     }
 
@@ -253,14 +248,13 @@ mod tests {
         let mut locks = LockSet::default();
         locks.add(GROUP, &keys(&["5"])).expect("few locks");
         let met = |check: LockCheck, locks: &LockSet| locks.keys().any(|key| check.meets(key));
-        assert!(met(LockCheck::of(GROUP, &keys(&["4", "5"]), &[]), &locks));
-        assert!(!met(LockCheck::of(GROUP, &keys(&["4"]), &[]), &locks));
-        assert!(met(LockCheck::of(GROUP, &Touched::Unpinned, &[]), &locks));
-        assert!(!met(LockCheck::of(TABLE, &Touched::Unpinned, &[]), &locks));
-        assert!(met(LockCheck::of(TABLE, &keys(&["1"]), &[GROUP]), &locks));
+        assert!(met(LockCheck::of(GROUP, &keys(&["4", "5"])), &locks));
+        assert!(!met(LockCheck::of(GROUP, &keys(&["4"])), &locks));
+        assert!(met(LockCheck::of(GROUP, &Touched::Unpinned), &locks));
+        assert!(!met(LockCheck::of(TABLE, &Touched::Unpinned), &locks));
         locks.add(GROUP, &Touched::Unpinned).expect("few locks");
         assert_eq!(locks.keys().collect::<Vec<_>>(), [LockKey::of_space(GROUP)]);
-        assert!(met(LockCheck::of(GROUP, &keys(&["4"]), &[]), &locks));
+        assert!(met(LockCheck::of(GROUP, &keys(&["4"])), &locks));
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(super) fn recognise(
     let start = |index: usize| tokens.get(index).map_or(0, |token| token.span.start);
     let mut cuts = found.cuts;
     let end = tokens.last().map_or(0, |token| token.span.end);
-    cuts.push(Span { start: start(head), end });
+    cuts.push(Span { start: start(head), end: u32::try_from(tokens.sql.len()).unwrap_or(end) });
     let kind = DdlKind::CreateTableAs {
         table,
         if_not_exists,

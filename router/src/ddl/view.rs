@@ -40,6 +40,7 @@ pub(super) fn recognise(
             at.index += 1;
         }
     }
+    let materialized = (0..at.index).any(|index| at.tokens.is_keyword(index, "TEMPTABLE"));
     if !at.accept("VIEW") {
         return Ok(None);
     }
@@ -59,7 +60,7 @@ pub(super) fn recognise(
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
         Refusal::not_supported("the view's SELECT is not in UTF-8", "SET NAMES utf8mb4 first")
     })?;
-    Ok(Some(DdlKind::CreateView { view, there, body }))
+    Ok(Some(DdlKind::CreateView { view, there, materialized, body }))
 }
 
 /// Stored functions with their database: the SELECT is read in others too.

@@ -13,7 +13,7 @@ use crate::{
     lexer::{SqlMode, TokenKind},
     parse::{Pieces, piece_of},
     plan::Refusal,
-    planner::strangers::WherePlace,
+    planner::{insert::read, strangers::WherePlace},
     splice::{Edit, Splicer},
 };
 use shardline_model::{
@@ -89,9 +89,11 @@ pub(super) fn written(
     reading: &Reading<'_>,
 ) -> Option<Result<Vec<u8>, Refusal>> {
     // What RETURNING shows has the view's names, and no column that the view hides.
-    let others = ["SELECT", "WITH", "RETURNING"];
+    let of_query = matches!(statement, Statement::Insert(_))
+        && read::head(pieces).is_some_and(|head| head.query);
+    let others: &[_] = if of_query { &["RETURNING"] } else { &["SELECT", "WITH", "RETURNING"] };
     let is_delete = matches!(statement, Statement::Delete(_));
-    if (0..pieces.len()).any(|at| pieces.is_any_word(at, &others))
+    if (0..pieces.len()).any(|at| pieces.is_any_word(at, others))
         || !is_delete && checks_rows(&target.view, reading.catalog)
     {
         return None;
@@ -102,8 +104,8 @@ pub(super) fn written(
     let view = Written::of(select, &target.view, &table.name, reading.catalog)?;
     let own = [&table.database, &table.name].map(|name| quote_identifier(name)).join(".");
     let mut edits = vec![Edit { pieces: target.with_alias.clone(), text: own.into_bytes() }];
-    for name in names(statement, pieces)? {
-        let text = view.columns.get(target.column(&name.parts())?)?.text.clone();
+    for name in names(statement, pieces)?.into_iter().filter(|_| !of_query) {
+        let text = view.columns.get(target.column(&name.parts())?)?.as_key();
         edits.push(Edit { pieces: name.place, text });
     }
     let base = |column: usize| Some(quote_identifier(view.columns.get(column)?.column.as_ref()?));
@@ -125,9 +127,13 @@ pub(super) fn written(
             return None;
         }
         let end = target.with_alias.end;
+        if pieces.is(end + 1, TokenKind::RightParen) && !pieces.is(end + 4, TokenKind::RightParen) {
+            // `() VALUES (1)` is about the view's columns.
+            return None;
+        }
         if insert.columns.is_empty()
             && insert.assignments.is_empty()
-            && !pieces.is(end, TokenKind::LeftParen)
+            && !pieces.is(end + 1, TokenKind::RightParen)
         {
             let all: Option<Vec<String>> = (0..view.columns.len()).map(base).collect();
             let text = in_parentheses(all?.join(",").as_bytes());

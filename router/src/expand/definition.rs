@@ -39,7 +39,7 @@ pub fn of_create(create: &str) -> Option<String> {
 }
 
 /// The SELECT of a definition, without CHECK OPTION.
-pub(super) fn select(definition: &str) -> String {
+pub(crate) fn select(definition: &str) -> String {
     let Ok(tokens) = Lexer::tokenize(definition.as_bytes(), SqlMode::default()) else {
         return definition.to_owned();
     };
@@ -82,7 +82,11 @@ fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
         match introducer.as_deref() {
             // It takes no introducer.
             None if before.is_some_and(|one| tokens.is_keyword(one, "SEPARATOR")) => {
-                hexadecimal(&value, &mut text);
+                // Bytes would be taken for letters of the values' character set.
+                match value.is_ascii() || value.contains(&b'\\') {
+                    true => hexadecimal(&value, &mut text),
+                    false => write_string(&value, true, &mut text),
+                }
             }
             None => {
                 text.extend_from_slice(b"_utf8mb4 ");

@@ -100,6 +100,16 @@ pub(super) struct Column {
     pub(super) column: Option<String>,
 }
 
+impl Column {
+    /// Its text where a number would be the place of a column.
+    pub(super) fn as_key(&self) -> Vec<u8> {
+        match self.text.iter().all(|byte| byte.is_ascii_digit() || b"()-".contains(byte)) {
+            true => in_parentheses(&[&self.text, b"+0".as_slice()].concat()),
+            false => self.text.clone(),
+        }
+    }
+}
+
 impl Written {
     /// `select` names no views; `name` is what the statement calls the view.
     pub(super) fn of(select: &[u8], view: &Table, name: &str, catalog: &Catalog) -> Option<Self> {
@@ -260,6 +270,7 @@ fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
             return None;
         }
         let text = match &views[bound.instance] {
+            Some(view) if behind => view.columns.get(bound.column)?.as_key(),
             Some(view) => view.columns.get(bound.column)?.text.clone(),
             None if parts.len() == 1 => {
                 let table = quote_identifier(&outer.facts.instances[bound.instance].name);

@@ -141,13 +141,17 @@ pub(crate) fn references_by_words(
                 && pieces
                     .is(at + 1 + usize::from(pieces.is_word(at + 1, "AS")), TokenKind::LeftParen)
         };
-        if !places::choice(pieces, name.end).is_empty()
+        if pieces.is_word(name.end, "PARTITION")
             || pieces.is_word(name.start - 1, "TABLE")
             || (0..pieces.len()).any(is_of_with)
         {
             return None;
         }
-        found.push(Reference { alias: places::alias(pieces, name.end), name, view });
+        found.push(Reference {
+            alias: places::alias(pieces, places::choice(pieces, name.end).end),
+            name,
+            view,
+        });
     }
     Some(found)
 }

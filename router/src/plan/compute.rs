@@ -12,6 +12,8 @@ pub struct Compute {
     pub statement: Single,
     /// What it needs, table by table.
     pub fetches: Vec<Fetch>,
+    /// Views that its stored functions read, with their SELECTs. A view sees no temporary table, so that each becomes one, in this order.
+    pub views: Vec<(TableName, String)>,
     /// The shard whose server already has a table of it that no other has.
     pub home: Option<ShardId>,
     /// No other server can run it: sequences or named locks are there.
@@ -49,6 +51,7 @@ impl Compute {
         Self {
             statement,
             fetches: Vec::new(),
+            views: Vec::new(),
             home: None,
             stays_home: false,
             groups,

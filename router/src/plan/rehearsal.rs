@@ -86,9 +86,13 @@ pub struct FilledIds {
     pub column: String,
     /// How many rows are new: a query.
     pub count: String,
+    /// What gives the copy its rows of before, where a rollback does not.
+    pub restore: Vec<String>,
     /// The largest value that is not from a range, and how many are: a query with the range's ends as
     /// `{first}` and `{end}`.
     pub given: String,
+    /// Rows may get new ones, and not only those that the statement gives them.
+    pub generates: bool,
     /// Only the sequence may give values.
     pub only_generated: bool,
     /// What asks for the first free value, where a server and not the cluster numbers the rows.

@@ -46,6 +46,8 @@ pub enum RoutineStatement {
         name: TableName,
         /// It may be there.
         if_not_exists: bool,
+        /// It takes the place of one that is there.
+        or_replace: bool,
         /// The bytes of the statement from the word FUNCTION or PROCEDURE on.
         text: Range<usize>,
         /// What a function uses.

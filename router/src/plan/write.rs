@@ -16,6 +16,8 @@ pub struct Write {
     pub affected: Affected,
     /// Where its insert id comes from.
     pub insert_id: InsertId,
+    /// What asks a shard for the lowest of several [offered](InsertId::Offered) ids that a row has taken.
+    pub taken: Option<String>,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
     /// The parts read lines of a file that the client sends.
@@ -34,6 +36,7 @@ impl Write {
             opens_no_snapshot: false,
             affected: Affected::Sum,
             insert_id: InsertId::None,
+            taken: None,
             reason: String::new(),
             load: None,
             indexes: Vec::new(),
@@ -54,7 +57,8 @@ impl Write {
 
     /// Its only statement, if one is all.
     pub fn alone(&self) -> Option<&ShardStatement> {
-        let mut statements = self.statements().filter(|_| self.follows.is_empty());
+        let mut statements =
+            self.statements().filter(|_| self.follows.is_empty() && self.taken.is_none());
         statements.next().filter(|_| statements.next().is_none())
     }
 }

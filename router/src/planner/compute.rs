@@ -24,7 +24,9 @@ use crate::{
     called::Called,
     lexer::TokenKind,
     parse::{self, Pieces, into_variables},
-    plan::{self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, Target, Traits},
+    plan::{
+        self, Compute, FetchColumn, InsertId, Plan, Refusal, Single, TableName, Target, Traits,
+    },
     planner::{
         Context,
         compute::{
@@ -39,7 +41,7 @@ use crate::{
             render::Written,
             search::Search,
         },
-        functions,
+        functions, modify,
         rehearse::Changed,
         scatter::ScatterForm,
         strangers,
@@ -60,7 +62,7 @@ use std::{
 };
 
 /// Most tables that are brought to one server for one statement.
-const TABLES_MAX: usize = 64;
+const TABLES_MAX: usize = 1_024;
 /// Most columns of others among whose values one reference's must be, that are looked at.
 const LINKS_MAX: usize = 16;
 
@@ -68,6 +70,8 @@ const LINKS_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) struct ComputeForm {
     tables: Vec<Brought>,
+    /// See [`Compute::views`].
+    views: Vec<(TableName, String)>,
     /// Parts of the statement that the shards' queries have, first of all the subqueries of conditions.
     texts: Vec<Range<usize>>,
     /// What stands for that which the shards have done.
@@ -199,9 +203,12 @@ impl ComputeForm {
         }
         let mut form =
             Self::of_tables(pieces, context.catalog, tables, facts.called.as_deref(), traits)?;
-        // The one that it changes is named first, unless it names several.
-        if facts.scopes.first().is_some_and(|scope| scope.instances.len() == 1) {
+        // What it changes keeps its name, unless that is one table twice.
+        let changed = modify::targets(facts, statement).unwrap_or_else(|| vec![0]);
+        if changed.len() == targets.len() {
             form.names = Names::of(pieces, statement, facts, &form.tables);
+            form.names
+                .put_first(|name| changed.iter().any(|one| facts.instances[*one].pieces == *name));
         }
         for brought in &mut form.tables {
             let target = targets
@@ -260,7 +267,16 @@ impl ComputeForm {
         let written = Written { values, texts: &texts };
         let fetches = Fetching { form: self, written, catalog, select_limit, met }.fetches();
         let (home, groups, first) = (self.home, Vec::new(), Vec::new());
-        Ok(Compute { statement, fetches, home, stays_home: home.is_some(), groups, apart, first })
+        Ok(Compute {
+            statement,
+            fetches,
+            views: self.views.clone(),
+            home,
+            stays_home: home.is_some(),
+            groups,
+            apart,
+            first,
+        })
     }
 
     fn of_tables(
@@ -270,7 +286,6 @@ impl ComputeForm {
         called: Option<&Called>,
         traits: Traits,
     ) -> Result<Self, Refusal> {
-        functions::expanded_once(pieces)?;
         let of_functions = called.map_or(&[][..], |called| &called.tables);
         for table in of_functions {
             if !tables.iter().any(|(known, _, choice)| known.id == table.id && choice.is_none()) {
@@ -278,10 +293,11 @@ impl ComputeForm {
             }
         }
         if tables.len() > TABLES_MAX {
-            return Err(Refusal::not_supported(
-                format!("more than {TABLES_MAX} tables are read in one statement"),
-                "read some of them in statements of their own",
-            ));
+            return Err(Refusal {
+                code: 1116,
+                reason: format!("Too many tables; one statement can read {TABLES_MAX}"),
+                hint: "read some of them in statements of their own".into(),
+            });
         }
         let mut needed = Needed::of(pieces);
         if let Some(called) = called {
@@ -322,7 +338,18 @@ impl ComputeForm {
         }
         let home = called.map(|called| called.home(catalog)).transpose()?.flatten();
         let (texts, edits, replaces_parameter, names, first) = Default::default();
-        Ok(Self { tables: brought, texts, edits, replaces_parameter, home, names, traits, first })
+        let views = called.map(|called| called.views.clone()).unwrap_or_default();
+        Ok(Self {
+            tables: brought,
+            views,
+            texts,
+            edits,
+            replaces_parameter,
+            home,
+            names,
+            traits,
+            first,
+        })
     }
 }
 

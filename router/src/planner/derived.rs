@@ -24,6 +24,10 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     let plain = !traits.locks && !traits.writes && !traits.assigns_variables;
     let shape = shape::of(&pieces).filter(|_| plain)?;
     let table = derived(&pieces, &shape)?;
+    // What is JSON in a derived table is a text in another.
+    if functions::makes_json(&pieces, 0..table.start) {
+        return None;
+    }
     let query = table.start + 1..table.end - 1;
     let splicer = editor.splicer(&pieces, Vec::new(), true);
     let make = splicer.text(query);

@@ -360,15 +360,15 @@ pub(crate) fn has_into(pieces: &Pieces<'_>) -> bool {
     are_any(pieces) && (0..pieces.len()).any(|index| into_variables(pieces, index) > 0)
 }
 
-/// Refuses what each shard would answer by the words of its own best rows.
-pub(crate) fn expanded_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
-    if !are_any(pieces)
-        || !(0..pieces.len()).any(|at| pieces.are_words(at, &["QUERY", "EXPANSION"]))
-    {
-        return Ok(());
-    }
-    Err(Refusal::not_supported(
-        "WITH QUERY EXPANSION would search each shard for other words",
-        "search twice, or keep the table on one shard (SINGLE)",
-    ))
+/// Whether a function is called that puts values into JSON.
+pub(crate) fn makes_json(pieces: &Pieces<'_>, mut part: Range<usize>) -> bool {
+    let makers = ["JSON_OBJECT", "JSON_ARRAY", "JSON_SET", "JSON_INSERT", "JSON_REPLACE"];
+    part.any(|at| {
+        makers.iter().any(|name| {
+            pieces
+                .text(at)
+                .get(..name.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(name.as_bytes()))
+        })
+    })
 }

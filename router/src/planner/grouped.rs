@@ -9,7 +9,7 @@
 mod totals;
 
 use crate::{
-    bind::{BoundColumn, Facts, column_parts},
+    bind::{BoundColumn, Facts, column_parts, same_name},
     lexer::TokenKind,
     parse::{self, Pieces, piece_of},
     plan::{Compute, Groups, ShardSql, TableName, Traits},
@@ -18,7 +18,8 @@ use crate::{
         part::Part,
         scatter::{
             ScatterForm, has_aggregate,
-            item::{Aggregate, AggregateFunction, Item, ItemKind, kind_of, same},
+            item::{Aggregate, AggregateFunction, Item, ItemKind, comparison, kind_of, same},
+            weight::Comparison,
         },
     },
     splice::{Edit, Splicer},
@@ -55,16 +56,8 @@ pub(super) fn split(
 ) -> Option<(Vec<u8>, Groups)> {
     let pieces = editor.pieces().ok()?;
     let has_star = form.items.iter().any(|item| matches!(item.kind, ItemKind::Star(_)));
-    // To functions of JSON the greatest of truth values is one, and its column a number.
-    let is_of_json = |at: usize| {
-        pieces.text(at).get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"JSON_"))
-    };
-    let around = form.items.iter().filter(|item| item.kind == ItemKind::AroundAggregate);
-    let makes_json = around.map(|item| item.expr.clone()).any(|mut expr| {
-        functions::calls(&pieces, expr.clone(), &["MIN", "MAX"]).is_some() && expr.any(is_of_json)
-    });
     if has_star
-        || makes_json
+        || makes_json(form, &pieces)
         || functions::calls(&pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
     {
         return None;
@@ -92,6 +85,20 @@ pub(super) fn split(
             shown: writer.shown,
         },
     ))
+}
+
+/// Whether functions of JSON would get what is JSON or a truth value to them, and a text or a number in the groups' table.
+fn makes_json(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
+    let may_be_json = |at: usize| {
+        let mut columns = form.facts.columns().filter(|column| column.column_type == "longtext");
+        pieces.is_any_word(at, &["MIN", "MAX", "GROUP_CONCAT"])
+            || pieces
+                .identifier(at)
+                .is_some_and(|name| columns.any(|column| same_name(&column.name, &name)))
+    };
+    form.items.iter().any(|item| {
+        functions::makes_json(pieces, item.expr.clone()) && item.expr.clone().any(may_be_json)
+    })
 }
 
 /// Whether it is about groups, and merging their plain aggregates does not answer it.
@@ -217,7 +224,7 @@ impl<'a> Writer<'a> {
             }
             _ => self.item_named(key.start)?,
         };
-        (!matches!(item.kind, ItemKind::Star(_))).then(|| item.expr.clone())
+        (!matches!(item.kind, ItemKind::Star(_) | ItemKind::Constant)).then(|| item.expr.clone())
     }
 
     /// The select item with the alias at this piece.
@@ -379,6 +386,15 @@ impl<'a> Writer<'a> {
             here.end <= end && same(self.pieces, (*key).clone(), here, &self.form.facts)
         });
         let Some(key) = found else { return Some(None) };
+        // `a * b + 1` has no `b + 1` in it.
+        let behind = index + key.len();
+        let is_call = self.pieces.is(index + 1, TokenKind::LeftParen)
+            && self.pieces.behind_parenthesis(index + 1) == behind;
+        let is_argument = matches!(self.pieces.text(index - 1), b"(" | b",")
+            && matches!(self.pieces.text(behind), b")" | b",");
+        if !is_call && !is_argument {
+            return None;
+        }
         // Within an expression a quotient has more digits than its column.
         let divides = |index: usize| self.pieces.text(index) == b"/";
         // Whether it is NULL there in a row of totals depends on the server.
@@ -404,6 +420,10 @@ impl<'a> Writer<'a> {
         else {
             return None;
         };
+        // Its column would lack digits.
+        if matches!(aggregate.function, AggregateFunction::Dispersion(_)) {
+            return None;
+        }
         if matches!(aggregate.function, AggregateFunction::Min | AggregateFunction::Max) {
             let of = self.names.columns.range(aggregate.argument.clone());
             let mut of = of.filter_map(|(_, (_, bound))| self.form.facts.definition(*bound));
@@ -424,6 +444,13 @@ impl<'a> Writer<'a> {
         else {
             return None;
         };
+        // MAX of an ENUM is a text, and its column an ENUM again.
+        let is_enum = matches!(aggregate.function, AggregateFunction::Min | AggregateFunction::Max)
+            && comparison(self.pieces, aggregate.argument.clone(), &self.form.facts)
+                == Comparison::Enum;
+        if is_enum || aggregate.hides_digits(self.pieces, &self.form.facts) {
+            return None;
+        }
         if aggregate.function != AggregateFunction::Average {
             return self.aggregate(range);
         }
@@ -463,7 +490,10 @@ impl<'a> Writer<'a> {
     /// The name of a select item, where such names mean something.
     fn other(&mut self, index: usize, clause: Clause) -> Option<Vec<u8>> {
         let item = self.item_named(index).filter(|_| clause != Clause::Items)?;
-        let text = self.text(item.expr.clone(), Clause::Items)?;
+        let text = match item.kind {
+            ItemKind::Aggregate(_) => self.aggregate_within(item.expr.clone())?,
+            _ => self.text(item.expr.clone(), Clause::Items)?,
+        };
         Some([b"(", text.as_slice(), b")"].concat())
     }
 }

@@ -8,7 +8,8 @@ use crate::{
         Context,
         insert::{
             InsertForm,
-            bind::{RowId, row_ids, shard_key},
+            bind::shard_key,
+            ids::{RowId, row_ids},
         },
         untold,
     },

@@ -2,6 +2,7 @@
 //! cluster's sequence. Read from pieces alone: a bulk INSERT needs no tree.
 
 pub(crate) mod bind;
+pub(crate) mod ids;
 pub(crate) mod indexed;
 pub(crate) mod met;
 mod pushed;
@@ -10,7 +11,6 @@ pub(crate) mod read;
 use crate::{
     bind::{column_index, find_table, is_system_schema},
     conjunct::ValueRef,
-    lexer::TokenKind,
     parse::{NotUnderstood, Pieces},
     plan::{InsertId, Refusal, Target, Traits},
     planner::{
@@ -58,6 +58,10 @@ pub(crate) struct InsertForm {
     pub(crate) id_is_uncovered: bool,
     /// ON DUPLICATE KEY UPDATE may assign the AUTO_INCREMENT column.
     pub(crate) reassigns_id: bool,
+    /// By IGNORE or ON DUPLICATE KEY UPDATE a row that is there may stay in the place of a new one.
+    pub(crate) may_keep_rows: bool,
+    /// It has `LAST_INSERT_ID(expr)`.
+    pub(crate) sets_id: bool,
     /// Explicit ids are refused.
     pub(crate) ids_only_generated: bool,
     /// The global indexes that get rows too.
@@ -310,6 +314,9 @@ fn placed(
     if functions::numbers_rows(context.pieces) {
         functions::begun_once(context.pieces)?;
     }
+    if context.pieces.are_words(head.body, &["VALUES", "ROW"]) {
+        return Err(Refusal::not_supported("its rows are written with ROW", "leave ROW out"));
+    }
     let columns = listed_columns(head, &table)?;
     let body = read::body(context.pieces, head, columns.len());
     let Some((layout, rows)) = body else {
@@ -326,7 +333,7 @@ fn placed(
     let auto = table.auto_increment.filter(|_| !is_single).map(place);
     let hidden = auto.as_ref().is_some_and(|auto| auto.position.is_none())
         && !empty
-        && layout.list_close.is_none()
+        && layout.list_close.is_none_or(|(_, is_empty)| is_empty)
         && !layout.set_form;
     if hidden {
         return Err(Refusal::not_supported(
@@ -369,6 +376,8 @@ fn placed(
         ids_only_generated: !context.view.allow_explicit_ids && id_is_uncovered,
         id_is_uncovered,
         reassigns_id,
+        may_keep_rows: meets(context.pieces) && !context.pieces.is_word(0, "REPLACE"),
+        sets_id: functions::sets_insert_id(context.pieces),
         touching: Touching::in_form(
             [table.as_ref()].into_iter().chain(indexes.iter().map(|index| index.own.as_ref())),
         ),
@@ -430,7 +439,7 @@ fn check_counts(layout: &Layout, rows: &[Row], columns: usize) -> Result<(), Ref
 
 /// The columns that a row's values are for.
 pub(crate) fn listed_columns(head: &Head, table: &Table) -> Result<Vec<usize>, Refusal> {
-    let Some(names) = &head.columns else {
+    let Some(names) = head.columns.as_ref().filter(|names| !names.is_empty()) else {
         return Ok((0..table.columns.len()).filter(|i| !table.columns[*i].invisible).collect());
     };
     let find = |name: &String| {
@@ -466,9 +475,10 @@ pub(crate) fn check_copy(
     if context.catalog.shards.len() == 1 {
         return Ok(());
     }
+    let names_default = (0..context.pieces.len()).any(|at| context.pieces.is_word(at, "DEFAULT"));
     for (index, column) in table.columns.iter().enumerate() {
         let computed = column.default.as_ref().is_some_and(|text| is_computed(column, text));
-        let omitted = empty || !columns.contains(&index);
+        let omitted = empty || names_default || !columns.contains(&index);
         if computed && omitted && !column.generated && table.auto_increment != Some(index) {
             return Err(Refusal::not_supported(
                 format!(
@@ -505,7 +515,7 @@ fn check_duplicate_key(
     };
     let end = tail.clone().find(|i| pieces.is_word(*i, "RETURNING")).unwrap_or(tail.end);
     for assignment in pieces.split_commas(on + 4..end) {
-        let equal = assignment.clone().find(|i| pieces.is(*i, TokenKind::Equal));
+        let equal = read::equal_sign(pieces, assignment.clone());
         let name = equal.and_then(|equal| pieces.identifier(equal.checked_sub(1)?));
         let Some(name) = name else { continue };
         let column = column_index(table, &name);
@@ -514,7 +524,7 @@ fn check_duplicate_key(
         let same = pieces.is_any_word(value, &["VALUES", "VALUE"])
             && pieces.identifier(value + 2).and_then(|n| column_index(table, &n)) == column
             && value + 4 == assignment.end;
-        if column.is_some_and(|column| keys.contains(&column)) && !same {
+        if column.map_or(!keys.is_empty(), |column| keys.contains(&column)) && !same {
             return Err(Refusal::not_supported(
                 format!(
                     "ON DUPLICATE KEY UPDATE of the shard key column '{name}' would move the row"

@@ -62,6 +62,7 @@ impl LoadForm {
             insert_id: self.insert_id,
             reason: self.reason.clone(),
             indexes: Vec::new(),
+            taken: None,
             follows: Vec::new(),
             load: Some(self.load.clone()),
         }))

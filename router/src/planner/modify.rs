@@ -2,9 +2,9 @@
 //! matching rows, or on every copy of a broadcast table.
 
 use crate::{
-    bind::{BoundColumn, Facts, column_index, same_name},
+    bind::{BoundColumn, Facts, column_index, column_parts, same_name},
     called::Called,
-    conjunct::{KeySlot, Predicate, ValueRef, value_ref},
+    conjunct::{KeySlot, Predicate, ValueRef, and_terms, value_ref},
     parse::{NotUnderstood, Pieces},
     plan::{InsertId, Refusal, Traits},
     planner::{
@@ -23,7 +23,8 @@ use shardline_model::{
     key::{KeyType, KeyUse},
 };
 use sqlparser::ast::{
-    AssignmentTarget, Delete, FromTable, ObjectName, Statement, TableFactor, Update,
+    AssignmentTarget, BinaryOperator, Delete, Expr, FromTable, ObjectName, Statement, TableFactor,
+    Update,
 };
 
 /// An UPDATE or DELETE whose place depends on values.
@@ -84,7 +85,7 @@ impl KeyAssignment {
 
     fn refusal(&self) -> Refusal {
         Refusal::not_supported(
-            format!("UPDATE of the shard key column '{}' may move rows", self.column),
+            format!("UPDATE of the key column '{}' may move rows", self.column),
             "INSERT the row with its new key and DELETE the old one",
         )
     }
@@ -157,7 +158,6 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let several = check_several(&facts, returning, limited)
         .and_then(|()| functions::assigned_once(assigns_variables))
         .and_then(|()| Called::on_several(facts.called.as_deref()))
-        .and_then(|()| functions::expanded_once(pieces))
         .and_then(|()| functions::begun_once(pieces));
     let (several, strangers) = match several {
         Ok(()) => match Strangers::of(&facts, context.catalog, WherePlace::of_change(pieces)) {
@@ -358,6 +358,12 @@ fn check_copies(
         ));
     }
     refuse_volatile(context)?;
+    if (0..context.pieces.len()).any(|at| context.pieces.is_any_word(at, &["DEFAULT", "IGNORE"])) {
+        return Err(Refusal::not_supported(
+            "a default, or a foreign key under IGNORE, may do something else to each copy",
+            "name values and rows",
+        ));
+    }
     functions::assigned_once(functions::assigns_variables(context.pieces))?;
     let limited = (0..context.pieces.len()).any(|index| context.pieces.is_word(index, "LIMIT"));
     if limited {
@@ -410,17 +416,52 @@ fn check_several(facts: &Facts, returning: bool, limited: bool) -> Result<(), Re
 fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec<KeyAssignment> {
     let mut found = Vec::new();
     for assignment in &update.assignments {
-        let Some(bound) = assigned(facts, &assignment.target) else { continue };
-        let Some(index) = facts.key_index(bound) else { continue };
+        let Some(bound) = assigned(facts, &assignment.target) else {
+            // Servers know columns by more names, such as `_rowid`.
+            if facts.instances.first().is_some_and(|first| first.sharding().is_some()) {
+                found.push(KeyAssignment {
+                    key_type: None,
+                    column: assignment.target.to_string(),
+                    old: Vec::new(),
+                    new: None,
+                });
+            }
+            continue;
+        };
+        let is_numbered = facts.instances[bound.instance].table.as_ref().is_some_and(|table| {
+            table.auto_increment == Some(bound.column)
+                && !matches!(table.kind, TableKind::Single { .. })
+        });
+        let old = match facts.key_index(bound) {
+            Some(index) => facts.conjuncts.of(KeySlot { instance: bound.instance, index }),
+            // The cluster's sequence has to know of other ids.
+            None if is_numbered => equal_values(context.pieces, facts, update, bound),
+            None => continue,
+        };
         let definition = facts.definition(bound);
         found.push(KeyAssignment {
             key_type: definition.and_then(|column| KeyType::of_column(column).ok()),
             column: definition.map(|c| c.name.clone()).unwrap_or_default(),
-            old: facts.conjuncts.of(KeySlot { instance: bound.instance, index }),
+            old,
             new: value_ref(&assignment.value, context.pieces),
         });
     }
     found
+}
+
+/// What terms of WHERE say that are `column = value`.
+fn equal_values(
+    pieces: &Pieces<'_>,
+    facts: &Facts,
+    update: &Update,
+    column: BoundColumn,
+) -> Vec<Predicate> {
+    let terms = update.selection.iter().flat_map(and_terms).filter_map(|term| {
+        let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = term else { return None };
+        facts.column(0, &column_parts(left, pieces)?).filter(|named| *named == column)?;
+        Some(Predicate::In(vec![value_ref(right, pieces)?]))
+    });
+    terms.collect()
 }
 
 /// The shards of a statement that changes copies.

@@ -16,10 +16,11 @@ use crate::{
     planner::{
         Context,
         compute::{ComputeForm, columns},
-        insert::met::Met,
+        insert::{id_is_uncovered, met::Met},
         modify,
     },
     route::Values,
+    splice::utf8_literal,
     template::{BindError, Editor},
     touch::Touching,
 };
@@ -44,6 +45,8 @@ pub(crate) struct RehearsalForm {
     pub(crate) traits: Traits,
     pub(crate) touching: Touching,
     reason: String,
+    /// The session vouches for ids that it gives rows.
+    allows_ids: bool,
 }
 
 /// How the rows of a statement whose shards cannot do it are brought together, or why not.
@@ -124,7 +127,16 @@ impl RehearsalForm {
         let tables = tables.chain(indexes.iter().map(|index| index.own.as_ref()));
         let touching = Touching::of_tables(tables);
         let compute = ComputeForm::of_write(context, statement, facts, traits, &targets)?;
-        Ok(Self { compute, targets, indexes, met: None, traits, touching, reason })
+        Ok(Self {
+            compute,
+            targets,
+            indexes,
+            met: None,
+            traits,
+            touching,
+            reason,
+            allows_ids: context.view.allow_explicit_ids,
+        })
     }
 
     /// The plan of one execution.
@@ -139,7 +151,8 @@ impl RehearsalForm {
         let compute = self.compute.bound(values, catalog, editor, None, met);
         let compute = compute.map_err(BindError::Refused)?;
         let outcomes = self.targets.iter().enumerate();
-        let outcomes = outcomes.map(|(number, target)| target.outcome(number, catalog));
+        let outcomes =
+            outcomes.map(|(number, target)| target.outcome(number, catalog, self.allows_ids));
         // Behind all targets, whose numbers are those of their copies.
         let indexes = self.indexes.iter();
         let indexes = indexes.map(|index| index.outcome(&self.targets[index.target], catalog));
@@ -202,7 +215,12 @@ impl Changed {
         }
     }
 
-    fn outcome(&self, number: usize, catalog: &Catalog) -> Result<Outcome, Refusal> {
+    fn outcome(
+        &self,
+        number: usize,
+        catalog: &Catalog,
+        allows_ids: bool,
+    ) -> Result<Outcome, Refusal> {
         let table = self.table.as_ref();
         let columns = columns::all(table)?;
         let copies = Copies::of(table, number, &columns);
@@ -216,7 +234,7 @@ impl Changed {
             id: table.id,
             shards: self.shards(catalog),
             key: self.key(&columns),
-            ids: self.ids(&copies, &new),
+            ids: self.ids(&copies, allows_ids),
             keep: if is_compared { copies.keep() } else { Vec::new() },
             gone: gone.filter(|_| changes),
             changed: changed.filter(|_| updates),
@@ -247,14 +265,31 @@ impl Changed {
         names.iter().filter_map(of).collect()
     }
 
-    fn ids(&self, copies: &Copies<'_>, new: &str) -> Option<FilledIds> {
+    fn ids(&self, copies: &Copies<'_>, allows_ids: bool) -> Option<FilledIds> {
         let own = &copies.own;
-        let only_generated = self.how.inserts()?;
+        if self.how == How::Deletes {
+            return None;
+        }
         let column = self.table.columns.get(self.table.auto_increment?)?;
         let name = quote_identifier(&column.name);
+        let new = match self.how.inserts() {
+            Some(_) => copies.new_rows(),
+            None => format!(
+                "FROM {own} a LEFT JOIN {} b USING ({name}) WHERE b.{name} IS NULL",
+                copies.kept
+            ),
+        };
         let next = match self.table.kind {
             TableKind::Single { shard } => {
-                let sql = format!("SELECT COALESCE(MAX({name}),0)+1 FROM {own} FOR UPDATE");
+                let [database, table] =
+                    [&self.table.database, &self.table.name].map(|name| utf8_literal(name.bytes()));
+                // The numbers of rows that are gone are not given again.
+                let counter = format!(
+                    "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"
+                );
+                let sql = format!(
+                    "SELECT GREATEST(COALESCE(MAX({name}),0)+1, COALESCE(({counter}),1)) FROM {own} FOR UPDATE"
+                );
                 Some(ShardStatement { shard, sql: sql.into_bytes() })
             }
             TableKind::Sharded(_) | TableKind::Broadcast => None,
@@ -262,11 +297,16 @@ impl Changed {
         Some(FilledIds {
             column: column.name.clone(),
             count: format!("SELECT COUNT(*) {new}"),
+            restore: copies.restore(),
             given: format!(
                 "SELECT MAX(IF(a.{name}>={{first}} AND a.{name}<{{end}},NULL,a.{name})),\
                  COUNT(IF(a.{name}>={{first}} AND a.{name}<{{end}},1,NULL)) {new}"
             ),
-            only_generated,
+            generates: self.how.inserts().is_some(),
+            only_generated: self
+                .how
+                .inserts()
+                .unwrap_or(!allows_ids && id_is_uncovered(&self.table)),
             next,
         })
     }
@@ -317,12 +357,19 @@ impl<'a> Copies<'a> {
     }
 
     fn keep(&self) -> Vec<String> {
-        let names: Vec<String> = self.columns.iter().map(|c| quote_identifier(&c.name)).collect();
-        let (own, kept, names) = (&self.own, &self.kept, names.join(","));
-        vec![
-            format!("CREATE TEMPORARY TABLE {kept} LIKE {own}"),
-            format!("INSERT INTO {kept} ({names}) SELECT {names} FROM {own}"),
-        ]
+        let (own, kept) = (&self.own, &self.kept);
+        vec![format!("CREATE TEMPORARY TABLE {kept} LIKE {own}"), self.copy(own, kept)]
+    }
+
+    fn restore(&self) -> Vec<String> {
+        let back = self.key.is_some().then(|| self.copy(&self.kept, &self.own));
+        [format!("DELETE FROM {}", self.own)].into_iter().chain(back).collect()
+    }
+
+    fn copy(&self, from: &str, to: &str) -> String {
+        let names =
+            self.columns.iter().map(|c| quote_identifier(&c.name)).collect::<Vec<_>>().join(",");
+        format!("INSERT INTO {to} ({names}) SELECT {names} FROM {from}")
     }
 
     fn reads(&self, prefix: &str, columns: &[FetchColumn]) -> String {

@@ -5,6 +5,7 @@ use super::functions;
 use crate::{
     bind::Facts,
     called::Called,
+    naming,
     parse::{Pieces, locking_clause},
     plan::{Refusal, Traits},
     planner::{
@@ -77,7 +78,10 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         );
     };
     let shape = shape::of(pieces);
-    let nameless = nameless(pieces, query, shape.as_ref());
+    let nameless = match facts.selects > 1 && functions::are_any(pieces) {
+        true => naming::nameless(pieces, Some(&statement)),
+        false => nameless(pieces, query, shape.as_ref()),
+    };
     let route = Route::of(&facts);
     // What it only reads is asked for while some transaction may be undecided.
     let touching = match locks || (!traits.locks && context.has_guards()) {
@@ -139,11 +143,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
 }
 
 /// The select items without an alias.
-pub(crate) fn nameless(
-    pieces: &Pieces<'_>,
-    query: &Query,
-    shape: Option<&shape::Shape>,
-) -> Vec<Range<usize>> {
+fn nameless(pieces: &Pieces<'_>, query: &Query, shape: Option<&shape::Shape>) -> Vec<Range<usize>> {
     match (shape, top_items(query)) {
         (Some(shape), Some(items)) if items.len() == shape.items.len() => {
             let pairs = shape.items.iter().zip(items);
@@ -192,7 +192,6 @@ fn scatter_form(
     traits: Traits,
 ) -> Result<(Vec<Item>, Strangers), Refusal> {
     Called::on_several(facts.called.as_deref())?;
-    functions::expanded_once(context.pieces)?;
     if traits.assigns_variables {
         return Err(Refusal::not_supported(
             "user variables are assigned by a statement that needs several shards",

@@ -118,7 +118,24 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
         let end = clauses.get(number + 1).map_or(pieces.len(), |(_, start, _)| *start);
         shape.add(pieces, clause, first, body..end)?;
     }
-    Some(shape)
+    // To some servers `(1)` and `+1` are places of columns.
+    let may_be_place = |key: &Range<usize>| {
+        key.len() > 1
+            && key.clone().all(|at| {
+                matches!(
+                    pieces.kind(at),
+                    Some(
+                        TokenKind::LeftParen
+                            | TokenKind::RightParen
+                            | TokenKind::Plus
+                            | TokenKind::Integer
+                    )
+                )
+            })
+    };
+    let is_plain =
+        !shape.group_by.iter().chain(shape.order_by.iter().map(|key| &key.expr)).any(may_be_place);
+    is_plain.then_some(shape)
 }
 
 fn clause_at(pieces: &Pieces<'_>, index: usize) -> Option<(Clause, usize)> {
@@ -147,6 +164,20 @@ fn clause_at(pieces: &Pieces<'_>, index: usize) -> Option<(Clause, usize)> {
         let length = crate::parse::locking_clause(pieces, index);
         (length > 0).then_some((Clause::Tail, length))
     }
+}
+
+/// The keys that stand behind ORDER BY.
+pub(crate) fn order_items(pieces: &Pieces<'_>, body: Range<usize>) -> Vec<OrderItem> {
+    pieces
+        .split_commas(body)
+        .into_iter()
+        .map(|part| {
+            let last = part.end.saturating_sub(1);
+            let descending = pieces.is_word(last, "DESC");
+            let marked = descending || pieces.is_word(last, "ASC");
+            OrderItem { expr: part.start..part.end - usize::from(marked), descending }
+        })
+        .collect()
 }
 
 impl Shape {
@@ -184,16 +215,7 @@ impl Shape {
             }
             Clause::OrderBy => {
                 self.order_pieces = first..body.end;
-                self.order_by = pieces
-                    .split_commas(body)
-                    .into_iter()
-                    .map(|part| {
-                        let last = part.end.saturating_sub(1);
-                        let descending = pieces.is_word(last, "DESC");
-                        let marked = descending || pieces.is_word(last, "ASC");
-                        OrderItem { expr: part.start..part.end - usize::from(marked), descending }
-                    })
-                    .collect();
+                self.order_by = order_items(pieces, body);
             }
             Clause::Limit => {
                 let (count, offset) = match body.len() {
@@ -215,9 +237,6 @@ impl Shape {
 
 /// The items of a statement's first SELECT, or of RETURNING, whose last piece shows that they have no alias; for where no tree tells.
 pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
-    let next = |at: usize| {
-        if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }
-    };
     let mut verb = (0..pieces.len()).find(|at| !pieces.is(*at, TokenKind::LeftParen)).unwrap_or(0);
     let word = if pieces.is_any_word(verb, &["SELECT", "WITH", "CREATE", "ALTER"]) {
         "SELECT"
@@ -225,8 +244,21 @@ pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
         "RETURNING"
     };
     while verb < pieces.len() && !pieces.is_word(verb, word) {
-        verb = next(verb);
+        verb = behind(pieces, verb);
     }
+    let mut items = items_behind(pieces, verb);
+    items.retain(|item| {
+        let last = item.end.saturating_sub(1);
+        matches!(
+            pieces.kind(last),
+            Some(TokenKind::RightParen | TokenKind::Integer | TokenKind::SystemVariable)
+        ) || pieces.is_word(last, "NULL")
+    });
+    items
+}
+
+/// The items of the SELECT or RETURNING at this piece.
+pub(crate) fn items_behind(pieces: &Pieces<'_>, verb: usize) -> Vec<Range<usize>> {
     let Some(start) = (verb + 1..pieces.len()).find(|at| !pieces.is_any_word(*at, QUANTIFIERS))
     else {
         return Vec::new();
@@ -237,15 +269,12 @@ pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
         && clause_at(pieces, end).is_none()
         && !pieces.is_any_word(end, OTHER_FORMS)
     {
-        end = next(end);
+        end = behind(pieces, end);
     }
-    let mut items = pieces.split_commas(start..end.min(pieces.len()));
-    items.retain(|item| {
-        let last = item.end.saturating_sub(1);
-        matches!(
-            pieces.kind(last),
-            Some(TokenKind::RightParen | TokenKind::Integer | TokenKind::SystemVariable)
-        ) || pieces.is_word(last, "NULL")
-    });
-    items
+    pieces.split_commas(start..end.min(pieces.len()))
+}
+
+/// The next piece that is not within parentheses which open here.
+fn behind(pieces: &Pieces<'_>, at: usize) -> usize {
+    if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }
 }

@@ -18,6 +18,16 @@ pub enum Kind {
     },
 }
 
+impl Kind {
+    /// Whether it is a number with digits behind the point.
+    pub fn has_fraction(&self) -> bool {
+        let Kind::Declared { text, .. } = self else { return false };
+        DECIMALS.iter().chain(&["FLOAT", "DOUBLE", "REAL"]).any(|name| {
+            text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
+        })
+    }
+}
+
 /// Values that are of a type already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plain {

@@ -170,10 +170,10 @@ pub(super) fn recognise(
         return Ok(RoutineStatement::Drop { routine, name, if_exists });
     }
     let head = |word: &str| (1..at).any(|index| tokens.is_keyword(index, word));
-    if head("REPLACE") || head("AGGREGATE") {
+    if head("AGGREGATE") {
         return Err(Refusal::not_supported(
-            "OR REPLACE and AGGREGATE are not there for what several shards have",
-            "DROP it IF EXISTS first; aggregate at the client",
+            "a stored aggregate would see the rows of one shard",
+            "aggregate at the client",
         ));
     }
     let if_not_exists = cursor.accept("IF NOT EXISTS");
@@ -190,7 +190,14 @@ pub(super) fn recognise(
             None
         }
     };
-    Ok(RoutineStatement::Create { routine, name, if_not_exists, text, uses })
+    Ok(RoutineStatement::Create {
+        routine,
+        name,
+        if_not_exists,
+        or_replace: head("REPLACE"),
+        text,
+        uses,
+    })
 }
 
 /// What a function uses whose parameters begin with this token.

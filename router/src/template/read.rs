@@ -20,7 +20,12 @@ impl Template {
         let Form::Read(form) = self.form() else { return None };
         let (values, editor) = (self.values(input), Editor { template: self, input });
         let pieces = editor.pieces().ok()?;
-        let steady = scatter.merge.limit.is_none()
+        // A server rounds their sums as its plan has it.
+        let sums_quotients = functions::calls(&pieces, 0..pieces.len(), &["SUM", "AVG"]).is_some()
+            && (0..pieces.len()).any(|at| pieces.text(at) == b"/");
+        let steady = !sums_quotients
+            && scatter.merge.limit.is_none()
+            && !scatter.merge.depends_on_order()
             && scatter.merge.offset == 0
             && !form.is_indivisible
             && !form.traits.locks
@@ -129,6 +134,12 @@ impl Template {
         let splicer = editor.splicer(&pieces, Vec::new(), true);
         let built = build::build(scatter, &pieces, values, splicer, input.session.select_limit)
             .map_err(BindError::Refused)?;
+        if input.session.is_unmerged {
+            return Err(BindError::Refused(Refusal::not_supported(
+                "its rows could not be merged",
+                "narrow it by WHERE",
+            )));
+        }
         let names: Vec<&str> = scatter
             .facts
             .instances

@@ -6,7 +6,8 @@ use crate::{
     parse::Pieces,
     planner::insert::{
         ColumnPlace, InsertForm, Row,
-        bind::{RowId, row_ids, shard_key},
+        bind::shard_key,
+        ids::{RowId, row_ids},
         known, listed_columns, read,
     },
     route::Values,

@@ -15,8 +15,13 @@ const OF_VERSIONS: [(&str, &str); 3] = [
 
 /// The statement that makes a temporary table `full_name` like the one of which `shown` is SHOW
 /// CREATE TABLE, which writes each column and key on a line of its own. None when it is no table.
-/// With `has_periods` it takes all versions of its rows.
-pub(super) fn temporary(shown: &str, full_name: &str, has_periods: bool) -> Option<String> {
+/// With `has_periods` it takes all versions of its rows, and without `checks` rows that lack columns.
+pub(super) fn temporary(
+    shown: &str,
+    full_name: &str,
+    has_periods: bool,
+    checks: bool,
+) -> Option<String> {
     let mut lines = shown.lines();
     let first = lines.next()?;
     if !first.starts_with("CREATE TABLE ") || !first.ends_with(" (") {
@@ -31,7 +36,8 @@ pub(super) fn temporary(shown: &str, full_name: &str, has_periods: bool) -> Opti
         }
         let part = line.trim_start().trim_end_matches(',');
         let foreign = part.starts_with("CONSTRAINT ") && part.contains(" FOREIGN KEY (");
-        if part.starts_with("FULLTEXT KEY ") || part.starts_with(PERIOD) || foreign {
+        let unchecked = !checks && part.starts_with("CONSTRAINT ");
+        if part.starts_with("FULLTEXT KEY ") || part.starts_with(PERIOD) || foreign || unchecked {
             continue;
         }
         let mut part =
@@ -65,8 +71,8 @@ mod tests {
         let expected = "CREATE TEMPORARY TABLE `d`.`a b` (`id` int(11) NOT NULL AUTO_INCREMENT,`t` \
              text DEFAULT NULL COMMENT ') ENGINE\\n',PRIMARY KEY (`id`),CONSTRAINT `k` CHECK (`id` > \
              0)) ENGINE=InnoDB AUTO_INCREMENT=7 DEFAULT CHARSET=utf8mb4";
-        assert_eq!(temporary(shown, "`d`.`a b`", false).as_deref(), Some(expected));
-        assert_eq!(temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`", false), None);
-        assert_eq!(temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`", false), None);
+        assert_eq!(temporary(shown, "`d`.`a b`", false, true).as_deref(), Some(expected));
+        assert_eq!(temporary("CREATE VIEW `v` AS SELECT 1", "`d`.`v`", false, true), None);
+        assert_eq!(temporary("CREATE TABLE `v` (\n  `id` int", "`d`.`v`", false, true), None);
     }
 }

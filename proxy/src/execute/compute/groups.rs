@@ -119,6 +119,7 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::Year
         | ColumnType::Decimal
         | ColumnType::NewDecimal => Carried::Number,
+        ColumnType::Json => Carried::Utf8,
         ColumnType::String
         | ColumnType::VarString
         | ColumnType::VarChar
@@ -126,7 +127,6 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::Blob
         | ColumnType::MediumBlob
         | ColumnType::LongBlob
-        | ColumnType::Json
         | ColumnType::Enum
         | ColumnType::Set
             if definition.charset != BINARY_CHARSET =>

@@ -93,7 +93,7 @@ fn quoted(value: &[u8], out: &mut Vec<u8>) {
 const SECONDS_OF_DAY: u64 = 86_400;
 
 /// `UNIX_TIMESTAMP()` of a TIMESTAMP column as that column's value under `+00:00`. A TIMESTAMP
-/// begins a second after 1970, so 0 is its date of zeros.
+/// begins after the first moment of 1970, so 0 is its date of zeros.
 fn date_and_time(value: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(value).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -102,7 +102,7 @@ fn date_and_time(value: &[u8]) -> Option<String> {
     }
     let seconds: u64 = seconds.parse().ok()?;
     let point = if fraction.is_empty() { "" } else { "." };
-    if seconds == 0 {
+    if seconds == 0 && fraction.bytes().all(|byte| byte == b'0') {
         return Some(format!("0000-00-00 00:00:00{point}{fraction}"));
     }
     let (days, rest) = (seconds / SECONDS_OF_DAY, seconds % SECONDS_OF_DAY);

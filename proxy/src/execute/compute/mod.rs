@@ -257,7 +257,7 @@ impl Session {
             shown = self.fill_groups(groups, scratch).await?;
         }
         self.finish_filling(scratch).await?;
-        scratch.copy_again(plan).await?;
+        scratch.derive(plan, &self.state_alone()).await?;
         Ok(shown)
     }
 

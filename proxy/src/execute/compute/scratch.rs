@@ -107,14 +107,7 @@ impl Scratch {
         groups: &Groups,
         session: &SessionState,
     ) -> Result<(), Failure> {
-        let mut making = session.clone();
-        for name in ["transaction_read_only", "default_tmp_storage_engine"] {
-            making.set_variable_default(name);
-        }
-        self.apply(&making).await?;
-        let made = self.connection.query_ok(&groups.make).await;
-        made.map_err(|error| self.failure(error))?;
-        self.tables.push(full_name(&groups.table));
+        self.make_in_session(&groups.table, &groups.make, session).await?;
         let mut state = self.filling_state(true, session)?;
         // Moments come as the session is shown them.
         match session.variable("time_zone").cloned() {
@@ -122,6 +115,23 @@ impl Scratch {
             None => state.set_variable_default("time_zone"),
         }
         self.apply(&state).await
+    }
+
+    async fn make_in_session(
+        &mut self,
+        table: &TableName,
+        make: &[u8],
+        session: &SessionState,
+    ) -> Result<(), Failure> {
+        let mut making = session.clone();
+        for name in ["transaction_read_only", "default_tmp_storage_engine"] {
+            making.set_variable_default(name);
+        }
+        self.apply(&making).await?;
+        let made = self.connection.query_ok(make).await;
+        made.map_err(|error| self.failure(error))?;
+        self.tables.push(full_name(table));
+        Ok(())
     }
 
     fn filling_state(&self, strict: bool, session: &SessionState) -> Result<SessionState, Failure> {
@@ -200,7 +210,10 @@ impl Scratch {
     ) -> Result<(), Failure> {
         let full = full_name(&fetch.table);
         let real = full_name(fetch.stand_in.of.as_ref().unwrap_or(&fetch.table));
-        if fetch.stand_in.has_periods {
+        // MySQL cannot be told to pass over CHECK, and renames no table to one whose constraints have the same names.
+        if fetch.stand_in.has_periods
+            || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
+        {
             let why = SqlError::internal(format!("the definition of {real} cannot be read"));
             self.make_otherwise(&real, fetch, why).await?;
             return self.made(fetch, full).await;
@@ -307,6 +320,9 @@ impl Scratch {
             let keys: Vec<String> = fetch.unkeyed.iter().map(key).collect();
             self.run(&format!("ALTER TABLE {full} {}", keys.join(", "))).await?;
         }
+        if fetch.locked && !(fetch.unique.is_empty() && fetch.stand_in.searches.is_empty()) {
+            self.reopen(&fetch.table).await?;
+        }
         // The server may have another definition by now than the plan.
         let sql = format!("SELECT * FROM {full} LIMIT 0");
         let answer = self.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
@@ -320,6 +336,16 @@ impl Scratch {
             }
         }
         Ok(())
+    }
+
+    /// After ALTER TABLE, MariaDB gives a temporary table's columns no computed defaults and no ON UPDATE until it opens the table anew,
+    /// which a second reference makes it do.
+    pub(in crate::execute) async fn reopen(&mut self, table: &TableName) -> Result<(), Failure> {
+        if self.reads_once() {
+            return Ok(());
+        }
+        let name = full_name(table);
+        self.run(&format!("DO EXISTS (SELECT 1 FROM {name} a, {name} b WHERE FALSE)")).await
     }
 
     /// Whether its server cannot read a temporary table twice in one statement.
@@ -339,11 +365,22 @@ impl Scratch {
         }
     }
 
-    /// Makes the copies that this text reads, of tables that are filled.
-    pub(in crate::execute) async fn copy_again(&mut self, plan: &Compute) -> Result<(), Failure> {
-        let Some(apart) = plan.apart.as_ref().filter(|_| self.reads_once()) else { return Ok(()) };
-        for (fetch, copy) in &apart.copies {
-            self.copy(&plan.fetches[*fetch], copy).await?;
+    /// Makes what is made of the tables that are filled: the copies that this text reads, and views.
+    pub(in crate::execute) async fn derive(
+        &mut self,
+        plan: &Compute,
+        session: &SessionState,
+    ) -> Result<(), Failure> {
+        if let Some(apart) = plan.apart.as_ref().filter(|_| self.reads_once()) {
+            for (fetch, copy) in &apart.copies {
+                self.copy(&plan.fetches[*fetch], copy).await?;
+            }
+        }
+        for (view, select) in &plan.views {
+            // What a query warns of would end a statement that stores it.
+            let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS {select}", full_name(view));
+            self.make_in_session(view, make.as_bytes(), session).await?;
+            self.prepare_to_fill(plan, session).await?;
         }
         Ok(())
     }
@@ -377,17 +414,25 @@ impl Scratch {
         fetch: &Fetch,
         why: SqlError,
     ) -> Result<(), Failure> {
-        let show = format!("SHOW CREATE TABLE {real}");
+        let (full, shown) = (full_name(&fetch.table), self.definition(real).await?);
+        self.run(
+            &definition::temporary(&shown, &full, fetch.stand_in.has_periods, fetch.locked)
+                .ok_or(why)?,
+        )
+        .await?;
+        match self.over_shards(fetch).strip_prefix(',') {
+            Some(unique) => self.run(&format!("ALTER TABLE {full}{unique}")).await,
+            None => Ok(()),
+        }
+    }
+
+    /// What SHOW CREATE TABLE says; empty where that is no UTF-8.
+    async fn definition(&mut self, table: &str) -> Result<String, Failure> {
+        let show = format!("SHOW CREATE TABLE {table}");
         let answer = self.connection.query_rows(show.as_bytes(), TextLimits::default()).await;
         let rows = answer.map_err(|error| self.failure(error))?.rows;
         let shown = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
-        let shown = shown.as_deref().and_then(|text| std::str::from_utf8(text).ok());
-        match shown.and_then(|shown| {
-            definition::temporary(shown, &full_name(&fetch.table), fetch.stand_in.has_periods)
-        }) {
-            Some(make) => self.run(&make).await,
-            None => Err(why.into()),
-        }
+        Ok(shown.and_then(|text| String::from_utf8(text.into()).ok()).unwrap_or_default())
     }
 
     pub(in crate::execute) async fn run(&mut self, sql: &str) -> Result<(), Failure> {

@@ -35,7 +35,9 @@ impl Session {
         plan: &Rehearsal,
         run: &SingleRun<'_>,
     ) -> Result<Option<Range<u64>>, Failure> {
-        let Some((outcome, ids)) = filled(plan) else { return Ok(None) };
+        let Some((outcome, ids)) = filled(plan).filter(|(_, ids)| ids.generates) else {
+            return Ok(None);
+        };
         if run.traits.assigns_variables {
             return Err(SqlError::not_supported(
                 "a statement that needs generated ids on several shards assigns user variables",
@@ -59,6 +61,7 @@ impl Session {
         let (database, table) = (&outcome.table.database, &outcome.table.table);
         let name = format!("{}.{}", quote_identifier(database), quote_identifier(table));
         scratch.run(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start)).await?;
+        scratch.reopen(&outcome.table).await?;
         Ok(Some(range))
     }
 
@@ -95,7 +98,13 @@ impl Session {
         let asked = scratch.connection.query_rows(ids.count.as_bytes(), TextLimits::default());
         let rows = asked.await.map_err(|error| scratch.failure(error))?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
-        scratch.run("ROLLBACK").await?;
+        let ended = scratch.connection.query_ok(b"ROLLBACK").await;
+        // Its engine has no transactions.
+        if ended.map_err(|error| scratch.failure(error))?.warnings > 0 {
+            for sql in &ids.restore {
+                scratch.run(sql).await?;
+            }
+        }
         Ok(new.max(tried))
     }
 
@@ -136,7 +145,12 @@ impl Session {
             }
         }
         Ok(match generated {
-            0 => InsertId::Explicit { shown: end.last_insert_id, high: 0, table: outcome.id },
+            0 if ids.generates => InsertId::Explicit {
+                shown: end.last_insert_id,
+                high: 0,
+                table: outcome.id,
+                is_set: false,
+            },
             _ => InsertId::FromServer,
         })
     }

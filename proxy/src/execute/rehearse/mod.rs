@@ -129,7 +129,7 @@ impl Session {
             );
             scratch.keep(name, &outcome.keep).await?;
         }
-        scratch.copy_again(&plan.compute).await?;
+        scratch.derive(&plan.compute, &self.state_alone()).await?;
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.number_rows(scratch, plan, &run).await?;

@@ -216,7 +216,12 @@ impl Session {
         let as_expected = |(ok, rows): (&shardline_wire::OkPacket, &u64)| {
             let expected = rows.saturating_mul(each);
             let may_lack = outcome.partial && step == Step::Gone;
-            ok.affected_rows == expected || (may_lack && ok.affected_rows < expected)
+            // A table with versions gets one more row.
+            let has_versions =
+                step == Step::Changed && (expected..=expected + rows).contains(&ok.affected_rows);
+            ok.affected_rows == expected
+                || has_versions
+                || (may_lack && ok.affected_rows < expected)
         };
         match done.iter().zip(&expected).all(as_expected) {
             true => Ok(()),

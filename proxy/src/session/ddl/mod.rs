@@ -12,6 +12,7 @@ pub(super) mod unique;
 mod foreign;
 mod inverse;
 mod rehearsal;
+mod values;
 
 mod change;
 pub(crate) mod outside;
@@ -221,7 +222,10 @@ impl Session {
         shard: ShardId,
         sql: &str,
     ) -> Result<TextResult, Failure> {
-        self.ask_shard_bytes(shard, sql.as_bytes()).await
+        let lifted = self.lift_limits();
+        let asked = self.ask_shard_bytes(shard, sql.as_bytes()).await;
+        self.restore_limits(lifted);
+        asked
     }
 
     /// The same with a client's own text.

@@ -18,7 +18,7 @@ use crate::{
     state::{Names, SessionState},
 };
 use shardline_meta_client::{ProposeError, RejectionKind};
-use shardline_model::{catalog::Catalog, change::Change, id::JobId};
+use shardline_model::{catalog::Catalog, change::Change, declared::TableSharding, id::JobId};
 use shardline_router::{
     plan::{ShardingClause, TableName},
     rule,
@@ -91,6 +91,21 @@ pub(crate) async fn spread_anew(
             let (create, declared) = prepared(&catalog, table, &clause)?;
             // Its job waits for everybody who holds an older catalog.
             drop(catalog);
+            if let TableSharding::Sharded { columns, .. } = &declared {
+                let shown = shared
+                    .distributed
+                    .control
+                    .query(first, &format!("SHOW CREATE TABLE {}", super::full_name(table)))
+                    .await;
+                let shown = shown.map_err(|error| {
+                    SqlError::shard_unreachable(&first.to_string(), &error.to_string())
+                })?;
+                super::texts(shown)
+                    .iter()
+                    .flatten()
+                    .flatten()
+                    .try_for_each(|text| super::values::check_key(columns, text))?;
+            }
             return begun(&shared.meta, create, declared).await;
         }
         drop((at_rest, catalog));
@@ -117,7 +132,7 @@ fn prepared(
     catalog: &Catalog,
     table: &TableName,
     clause: &ShardingClause,
-) -> Result<(Change, shardline_model::declared::TableSharding), SqlError> {
+) -> Result<(Change, TableSharding), SqlError> {
     let TableName { database, table: name } = table;
     super::check_database(database)?;
     let rests = catalog.check_table_rests(database, name);

@@ -6,7 +6,7 @@ use super::{
     change::Wanted,
     check_database, foreign, full_name, global, object,
     rehearsal::{self, Rehearsed},
-    rename, replacement, unique,
+    rename, replacement, unique, values,
 };
 use crate::{
     error::SqlError,
@@ -124,8 +124,8 @@ impl Session {
                 global::dropped(catalog, table, name)?
             }
             DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
-            DdlKind::CreateView { view, there, body } => {
-                return self.created_view(catalog, view, *there, body).await;
+            DdlKind::CreateView { view, there, materialized, body } => {
+                return self.created_view(catalog, view, *there, *materialized, body).await;
             }
             DdlKind::CreateTableAs { .. }
             | DdlKind::DropTables { .. }
@@ -152,6 +152,7 @@ impl Session {
         let mut made = of_table(table, None, sql);
         let mut over_shards = Vec::new();
         if let TableSharding::Sharded { columns, .. } = &sharding {
+            values::check_key(columns, &text)?;
             let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
             over_shards = unique::taken_out(&mut definition, &shard_key);
             if !over_shards.is_empty() {
@@ -209,6 +210,7 @@ impl Session {
         let mut rehearsed = self.rehearse_alter(catalog, shard, (table, now), sql).await?;
         let shard_key = catalog.table_by_id(id).map(|table| table.key_column_names());
         if let Some(shard_key) = shard_key.filter(|names| !names.is_empty()) {
+            values::check_key(&shard_key, &rehearsed.texts.1)?;
             let new = unique::taken_out(&mut rehearsed.definition, &shard_key);
             if !new.is_empty() {
                 return added_alone(table, new, &rehearsed);
@@ -242,7 +244,14 @@ impl Session {
             wanted.objects.insert(object(now));
             wanted.changes.push(rename(table, now));
         }
-        let restart = self.asked_number(now, rehearsed.definition.auto_increment, sql);
+        let mut restart = self.asked_number(now, rehearsed.definition.auto_increment, sql);
+        if let Some(old) = catalog.table_by_id(id) {
+            self.check_new_columns(old, &rehearsed.definition).await?;
+            if old.auto_increment.is_none() && rehearsed.definition.auto_increment.is_some() {
+                // Numbers go on behind those that rows have.
+                restart.get_or_insert_with(|| restarted(now, 1));
+            }
+        }
         wanted.changes.push(replacement(now, rehearsed.definition));
         wanted.back = rehearsed.difference.back;
         wanted.online =

@@ -61,6 +61,9 @@ impl Session {
         trigger::check_none(&self.shared, first, &[wanted.table], trigger::NOT_SPREAD).await?;
         let definition = self.read_definition(first, wanted.table).await?;
         let declared = sharding::declared(wanted.sharding, &definition, catalog)?;
+        if let TableSharding::Sharded { columns, .. } = &declared {
+            super::values::check_key(columns, &self.definition_text(first, wanted.table).await?)?;
+        }
         let create = create_job(&table, wanted);
         let owners = check(catalog, &create, &declared)?;
         if !wanted.background {

@@ -28,6 +28,7 @@ impl Session {
         catalog: &Catalog,
         view: &TableName,
         there: WhereThere,
+        materialized: bool,
         body: &str,
     ) -> Result<Prepared, Failure> {
         check_database(&view.database)?;
@@ -71,14 +72,14 @@ impl Session {
             applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
         }
         let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
-            Some(select) => create_sql(view, select),
+            Some(select) => create_sql(view, false, select),
             None => drop_sql(view),
         };
         let wanted = Wanted {
             back: Some(back),
             told: SchemaTold::Again(Vec::new()),
             changes,
-            ..of_view(view, create_sql(view, &select))
+            ..of_view(view, create_sql(view, materialized, &select))
         };
         Ok(Prepared::Change(Box::new(wanted)))
     }
@@ -102,7 +103,7 @@ impl Session {
                     break;
                 };
                 let wanted = Wanted {
-                    back: Some(create_sql(view, select)),
+                    back: Some(create_sql(view, false, select)),
                     told: SchemaTold::Again(Vec::new()),
                     changes: vec![dropped(view)],
                     ..of_view(view, drop_sql(view))
@@ -128,8 +129,12 @@ impl Session {
 
 /// The statement that makes a view on a shard, whatever of its name is there. Who may read the view is the cluster's
 /// matter: its accounts on the servers come and go, so none may own it.
-fn create_sql(view: &TableName, select: &str) -> String {
-    format!("CREATE OR REPLACE SQL SECURITY INVOKER VIEW {} AS {select}", full_name(view))
+fn create_sql(view: &TableName, materialized: bool, select: &str) -> String {
+    let algorithm = if materialized { "ALGORITHM = TEMPTABLE " } else { "" };
+    format!(
+        "CREATE OR REPLACE {algorithm}SQL SECURITY INVOKER VIEW {} AS {select}",
+        full_name(view)
+    )
 }
 
 fn drop_sql(view: &TableName) -> String {

@@ -3,9 +3,12 @@
 use super::Stopped;
 use crate::{
     error::SqlError,
+    procedure::Frame,
     session::{Position, Session, named::with_values, schema::quoted, statement::Statement},
     state::{Names, SqlLiteral},
 };
+use parking_lot::Mutex;
+use shardline_model::id::ShardId;
 use shardline_router::{
     lexer::SqlMode,
     plan::TableName,
@@ -23,17 +26,21 @@ type Source = (SqlMode, Box<[u8]>);
 
 /// Programs by what they were read from.
 #[derive(Default)]
-pub(crate) struct Programs(parking_lot::Mutex<HashMap<Source, Arc<Procedure>>>);
+pub(crate) struct Programs {
+    known: Mutex<HashMap<Source, Arc<Procedure>>>,
+    /// Conversions that were made, with the newest shard of then.
+    converting: Mutex<HashMap<String, Option<ShardId>>>,
+}
 
 impl Programs {
     fn of(&self, text: &[u8], mode: SqlMode) -> Result<Arc<Procedure>, SqlError> {
         let key = (mode, text.into());
-        if let Some(known) = self.0.lock().get(&key) {
+        if let Some(known) = self.known.lock().get(&key) {
             return Ok(known.clone());
         }
         let read = procedure::read(text, mode).map_err(|refusal| SqlError::refused(&refusal))?;
         let read = Arc::new(read);
-        let mut known = self.0.lock();
+        let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
             known.clear();
         }
@@ -73,6 +80,25 @@ impl Session {
         let values: Vec<_> = values.collect();
         let text = with_values(statement.sql, self.mode, &values)?;
         Ok(Cow::Owned(text))
+    }
+
+    /// Makes conversions before any is missed: a transaction that has called one keeps others from making it.
+    pub(super) async fn prepare_conversions(&self, frame: &Frame) {
+        let newest = self.catalog().shards.keys().next_back().copied();
+        let made = &self.shared.programs.converting;
+        for conversion in frame.conversions.iter().flatten() {
+            if made.lock().get(&conversion.function) == Some(&newest) {
+                continue;
+            }
+            if let Err(error) = self.make_conversions(std::slice::from_ref(conversion)).await {
+                tracing::debug!(%error, "a conversion is left to the statement that needs it");
+            }
+            let mut made = made.lock();
+            if made.len() >= KNOWN_MAX {
+                made.clear();
+            }
+            made.insert(conversion.function.clone(), newest);
+        }
     }
 
     /// A procedure as the shards have it now.

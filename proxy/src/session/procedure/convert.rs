@@ -6,6 +6,7 @@ use crate::{
     backend::chain,
     distributed::setup::Readiness,
     error::SqlError,
+    merge::DECIMALS_NOT_FIXED,
     procedure::{
         Conversion, Frame,
         value::{Value, is_of},
@@ -15,7 +16,7 @@ use crate::{
 use bytes::Bytes;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    procedure::{Charset, Kind, Target, Variable},
+    procedure::{Charset, Kind, Target, Variable, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
 use shardline_wire::{
@@ -49,12 +50,12 @@ impl Cell {
     /// Its value as SQL that compares as it does: a number, a moment or NULL. None for texts, whose collation counts.
     pub(in crate::session) fn compared(&self) -> Option<String> {
         let kind = self.column.kind;
-        let is_number =
-            matches!(kind, ColumnType::Decimal | ColumnType::NewDecimal | ColumnType::Double)
-                || matches!(
-                    kind.layout(),
-                    Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8)
-                );
+        let is_number = matches!(kind, ColumnType::Decimal | ColumnType::NewDecimal)
+            || (kind == ColumnType::Double && self.column.decimals >= DECIMALS_NOT_FIXED)
+            || matches!(
+                kind.layout(),
+                Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8)
+            );
         let is_moment = matches!(kind, ColumnType::Date | ColumnType::DateTime);
         let compares = self.value.is_none() || is_number || is_moment;
         self.as_sql(&Kind::Any).ok().filter(|_| compares).map(|value| value.typed().to_owned())
@@ -103,6 +104,16 @@ pub(in crate::session) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> 
 }
 
 impl Session {
+    /// The value of an expression, for a variable of that type.
+    pub(super) async fn value_for(
+        &mut self,
+        kind: &Kind,
+        expression: &[u8],
+    ) -> Result<Cell, Stopped> {
+        let query = as_query(expression, self.mode);
+        self.cell(&with_digits(&query, self.mode, |_| kind.has_fraction()).unwrap_or(query)).await
+    }
+
     /// Puts values into variables.
     pub(super) async fn put(
         &mut self,
@@ -205,6 +216,10 @@ impl Session {
             // It is not given back, and so nobody else has its sql_mode.
             let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
             for Conversion { function, declared, sql_mode } in all {
+                // Making one that is there waits for all transactions that use it.
+                if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
+                    continue;
+                }
                 let create = format!(
                     "CREATE FUNCTION IF NOT EXISTS {function}(v {declared}) RETURNS {declared} \
                      DETERMINISTIC NO SQL SQL SECURITY INVOKER RETURN v"

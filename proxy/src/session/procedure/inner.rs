@@ -30,7 +30,7 @@ const RESULT_BYTES_MAX: usize = 1 << 20;
 
 impl Session {
     /// Runs a statement; its rows go to the client, its OK and its error do not.
-    pub(super) async fn run_inside(
+    pub(in crate::session) async fn run_inside(
         &mut self,
         sql: &[u8],
         protocol: Protocol,
@@ -61,14 +61,16 @@ impl Session {
     pub(in crate::session) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
         let counts = (self.values.row_count, self.values.found_rows);
         let names = self.read_utf8()?;
+        let lifted = self.lift_limits();
         let held = self.held(sql, Protocol::Text, ROWS_BYTES_MAX, Overflow::Drop).await;
+        self.restore_limits(lifted);
         self.state.set_names(names);
         (self.values.row_count, self.values.found_rows) = counts;
         let held = held?;
         if held.overflown {
             return Err(SqlError::not_supported(
                 format!(
-                    "a query inside of a procedure gave more than {} MiB",
+                    "a query whose rows the proxy keeps gave more than {} MiB",
                     ROWS_BYTES_MAX >> 20
                 ),
                 "read fewer rows or columns at once",

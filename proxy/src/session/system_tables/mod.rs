@@ -68,7 +68,7 @@ impl Session {
         let catalog = self.catalog();
         let mut merged = Merged::default();
         for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
-            let told = self.ask_shard_bytes(shard, STATUS.as_bytes()).await?;
+            let told = self.ask_shard(shard, STATUS).await?;
             merged.add(told, &|name| {
                 let (database, table) = name.split_once('\0').unwrap_or_default();
                 counts(&catalog, database, table, shard)

@@ -78,6 +78,11 @@ impl Names {
         names
     }
 
+    /// The references at such pieces get the table itself, and no copy.
+    pub(super) fn put_first(&mut self, is_first: impl Fn(&Range<usize>) -> bool) {
+        self.references.sort_by_key(|reference| !is_first(&reference.pieces));
+    }
+
     /// Whether it is that of a recursive query to itself.
     fn is_recursion(&self, reference: &Reference) -> bool {
         matches!(reference.to, Named::Query(query) if self.queries[query].contains(&reference.pieces.start))

@@ -78,7 +78,9 @@ impl Needed {
             self.all || unknown || generated.clone().any(|column| named(&column) || keyed(column));
         let stored = || table.columns.iter().filter(|column| !column.generated);
         let mut chosen: Vec<&Column> = stored()
-            .filter(|column| all || named(column) || (with_keys && keyed(column)))
+            .filter(|column| {
+                all || named(column) || needs_value(column) || (with_keys && keyed(column))
+            })
             .collect();
         if chosen.is_empty() {
             chosen.extend(stored().next());
@@ -119,6 +121,12 @@ pub(crate) fn all(table: &Table) -> Result<Vec<FetchColumn>, Refusal> {
 fn kind(column: &Column) -> &str {
     let text = column.column_type.as_str();
     text.split(|letter: char| !letter.is_ascii_alphanumeric()).next().unwrap_or_default()
+}
+
+/// Whether no mode gives it a value where it is left out: there is no empty geometry.
+fn needs_value(column: &Column) -> bool {
+    !column.nullable
+        && ["geom", "point", "linestring", "polygon"].iter().any(|part| kind(column).contains(part))
 }
 
 /// Whether its values are whole numbers.

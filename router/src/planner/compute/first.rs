@@ -46,7 +46,15 @@ pub(super) fn queries(pieces: &Pieces<'_>, facts: &Facts, catalog: &Catalog) -> 
             let end = pieces.behind_parenthesis(index);
             // Keys of plain ones are looked up as the rows are brought.
             let groups = (index..end).any(|at| pieces.is_word(at, "GROUP"));
-            if (compares || groups) && stands_alone(pieces, index + 1..end - 1, facts, catalog) {
+            // What is computed from a quotient needs digits that its text does not have.
+            let is_operand = matches!(pieces.text(end), b"*" | b"/" | b"+" | b"-" | b"%")
+                || pieces.is_any_word(end, &["DIV", "MOD"]);
+            let divides =
+                (index..end).any(|at| pieces.is(at, TokenKind::Slash) || pieces.is_word(at, "AVG"));
+            if (compares || groups)
+                && !(is_operand && divides)
+                && stands_alone(pieces, index + 1..end - 1, facts, catalog)
+            {
                 found.push(First { pieces: index..end, is_list: !compares });
                 index = end;
                 continue;

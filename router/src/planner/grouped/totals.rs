@@ -32,7 +32,7 @@ impl Writer<'_> {
 
     /// What stands for the aggregate `call`; None where groups do not add up to it.
     pub(super) fn total(&mut self, aggregate: &Aggregate, call: Range<usize>) -> Option<Vec<u8>> {
-        use AggregateFunction::{Average, Bits, Count, Max, Min, Sum};
+        use AggregateFunction::{Average, Bits, Concatenation, Count, Dispersion, Max, Min, Sum};
         if aggregate.counts_values_once() {
             return None;
         }
@@ -41,6 +41,7 @@ impl Writer<'_> {
         Some(match aggregate.function {
             Count => [b"IFNULL(CAST(SUM(", column.as_slice(), b") AS SIGNED), 0)"].concat(),
             Sum | Min | Max | Bits(_) => [function, b"(", &column, b")"].concat(),
+            Concatenation | Dispersion(_) => return None,
             Average => {
                 let (sum, count) = self.sum_and_count(aggregate);
                 [b"(SUM(", sum.as_slice(), b")/SUM(", &count, b"))"].concat()

@@ -3,13 +3,16 @@
 use crate::{
     lexer::{Lexer, SqlMode},
     parse::Pieces,
-    plan::{Affected, InsertId, Plan, Refusal, ShardStatement, Single, Target, Write},
+    plan::{Affected, Plan, Refusal, ShardStatement, Single, Target, Write},
     planner::{
         functions,
-        insert::{ColumnPlace, InsertForm, Layout, Row, known, read::Source},
+        insert::{
+            ColumnPlace, InsertForm, Row,
+            ids::{RowId, id_edits, insert_id, row_ids, taken},
+            read::Source,
+        },
     },
     route::{Destination, Values},
-    splice::Edit,
     template::{BindError, BindInput, Editor},
 };
 use shardline_model::{
@@ -17,17 +20,7 @@ use shardline_model::{
     id::ShardId,
     key::{Key, KeyError, KeyPart, KeyType, KeyUse, Literal},
 };
-use smallvec::SmallVec;
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
-
-/// What a row's AUTO_INCREMENT column gets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RowId {
-    /// A new one from the sequence.
-    Generated(u64),
-    /// What the statement says.
-    Explicit(i128),
-}
 
 /// The plan of one execution.
 pub(crate) fn bind(
@@ -47,7 +40,9 @@ pub(crate) fn bind(
         Some(_) => BTreeMap::new(),
         None => place(form, input.catalog, values, &ids).map_err(BindError::Refused)?,
     };
+    let taken = taken(form, insert_id);
     let can_be_one = form.indexes.is_empty()
+        && taken.is_none()
         && (form.table.sharding().is_some() || input.catalog.shards.len() == 1);
     let alone = placed.keys().next().copied().filter(|_| placed.len() == 1 && can_be_one);
     if let Some(shard) = one_row.or(alone) {
@@ -87,6 +82,9 @@ pub(crate) fn bind(
         Affected::Copies => {
             format!("broadcast table {} has a copy on every shard", form.table.name)
         }
+        Affected::Sum if placed.len() == 1 && taken.is_some() => {
+            "it is asked which ids its rows have taken".into()
+        }
         Affected::Sum if placed.len() == 1 => {
             format!("global indexes of {} change with its rows", form.table.name)
         }
@@ -98,6 +96,7 @@ pub(crate) fn bind(
         affected,
         insert_id,
         reason,
+        taken,
         load: None,
         indexes,
         follows: Vec::new(),
@@ -114,7 +113,7 @@ fn is_short_text(value: &Literal<'_>) -> bool {
     }
 }
 
-fn refused<T>(reason: impl Into<String>, hint: &str) -> Result<T, BindError> {
+pub(super) fn refused<T>(reason: impl Into<String>, hint: &str) -> Result<T, BindError> {
     Err(BindError::Refused(Refusal::not_supported(reason, hint)))
 }
 
@@ -146,101 +145,6 @@ fn check_several(form: &InsertForm) -> Result<(), BindError> {
         );
     }
     Ok(())
-}
-
-/// The ids of rows; one is kept in place.
-pub(crate) type RowIds = SmallVec<[RowId; 1]>;
-
-/// The id of every row; empty when the table has no AUTO_INCREMENT column.
-pub(crate) fn row_ids(
-    form: &InsertForm,
-    input: &BindInput<'_>,
-    values: &Values<'_>,
-) -> Result<RowIds, BindError> {
-    let Some(auto) = &form.auto else { return Ok(RowIds::new()) };
-    let mut ids = RowIds::with_capacity(form.rows.len());
-    let mut generated = 0u64;
-    for row in &form.rows {
-        let id = match explicit_id(form, row, auto, values)? {
-            Some(value) => RowId::Explicit(value),
-            None => {
-                generated += 1;
-                RowId::Generated(generated - 1)
-            }
-        };
-        ids.push(id);
-    }
-    if form.ids_only_generated && ids.iter().any(|id| matches!(id, RowId::Explicit(_))) {
-        let column = &form.table.columns[auto.column].name;
-        return refused(
-            format!(
-                "an explicit value for '{column}', whose uniqueness over the shards only the cluster's sequence keeps"
-            ),
-            "leave the column out, or SET shardline_allow_explicit_ids = 1 and vouch for unique values",
-        );
-    }
-    if generated == 0 {
-        return Ok(ids);
-    }
-    let needed = BindError::NeedsIds { table: form.table.id, count: generated };
-    let range = input.ids.clone().ok_or_else(|| needed.clone())?;
-    if range.end.saturating_sub(range.start) < generated {
-        return Err(needed);
-    }
-    for id in &mut ids {
-        if let RowId::Generated(number) = id {
-            *number += range.start;
-        }
-    }
-    Ok(ids)
-}
-
-/// The id that a row names; None when the sequence gives one.
-fn explicit_id(
-    form: &InsertForm,
-    row: &Row,
-    auto: &ColumnPlace,
-    values: &Values<'_>,
-) -> Result<Option<i128>, BindError> {
-    let column = &form.table.columns[auto.column].name;
-    let Some(position) = auto.position else { return Ok(None) };
-    let value = match row.values.get(position).map(|(_, source)| source) {
-        None | Some(Source::Default) => return Ok(None),
-        Some(source) => known(source).and_then(|value| values.get(value)),
-    };
-    let number = match value {
-        Some(Literal::Null) => return Ok(None),
-        Some(Literal::Integer(number)) => number,
-        Some(Literal::Text(text)) if text.parse::<i128>().is_ok() => text.parse().unwrap_or(0),
-        _ => {
-            return refused(
-                format!("the value of AUTO_INCREMENT column '{column}' is not a plain number"),
-                "give an integer literal, NULL or DEFAULT",
-            );
-        }
-    };
-    Ok((number != 0 || values.mode.no_auto_value_on_zero).then_some(number))
-}
-
-fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
-    if let TableKind::Single { .. } = form.table.kind {
-        return InsertId::FromServer;
-    }
-    let first = ids.iter().find_map(|id| match id {
-        RowId::Generated(id) => Some(*id),
-        RowId::Explicit(_) => None,
-    });
-    if let Some(first) = first {
-        return InsertId::Generated(first);
-    }
-    let explicit = |id: &RowId| match id {
-        RowId::Explicit(id) => u64::try_from(*id).ok(),
-        RowId::Generated(_) => None,
-    };
-    match (ids.iter().filter_map(explicit).next_back(), ids.iter().filter_map(explicit).max()) {
-        (Some(shown), Some(high)) => InsertId::Explicit { shown, high, table: form.table.id },
-        _ => InsertId::None,
-    }
 }
 
 /// The rows of each shard.
@@ -373,7 +277,10 @@ pub(crate) fn default_part(
     // The server prints defaults with backslash escapes whatever the session's mode.
     let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
     let sql = default.text.as_bytes();
-    let literal = Lexer::tokenize(sql, mode).ok().and_then(|tokens| {
+    // MySQL prints texts without quotes.
+    let is_sql = mode.server_version >= 100_000
+        || matches!(key_type, KeyType::Integer { .. } | KeyType::Decimal { .. });
+    let literal = Lexer::tokenize(sql, mode).ok().filter(|_| is_sql).and_then(|tokens| {
         let pieces = Pieces::from_tokens(&tokens);
         let negative = pieces.is(0, crate::lexer::TokenKind::Minus);
         let at = usize::from(negative);
@@ -415,69 +322,6 @@ fn inexact(column: &str, why: &str) -> Refusal {
         format!("the shard of this row is not certain: for shard key column '{column}', {why}"),
         "give the value in the column's own type and range",
     )
-}
-
-/// The edits that put generated ids into the text.
-fn id_edits(form: &InsertForm, ids: &[RowId]) -> Vec<Edit> {
-    let Some(auto) = &form.auto else { return Vec::new() };
-    let mut edits = Vec::new();
-    let mut added = false;
-    for (row, id) in form.rows.iter().zip(ids) {
-        let RowId::Generated(id) = id else { continue };
-        let number = id.to_string().into_bytes();
-        match auto.position {
-            Some(position) => {
-                if let Some((range, _)) = row.values.get(position) {
-                    edits.push(Edit { pieces: range.clone(), text: number });
-                }
-            }
-            None => {
-                added = true;
-                edits.push(added_value(form, &form.layout, row, auto, number));
-            }
-        }
-    }
-    if added && !form.layout.set_form {
-        edits.push(added_column(form, auto));
-    }
-    edits
-}
-
-fn quoted_name(form: &InsertForm, auto: &ColumnPlace) -> Vec<u8> {
-    format!("`{}`", form.table.columns[auto.column].name.replace('`', "``")).into_bytes()
-}
-
-fn added_value(
-    form: &InsertForm,
-    layout: &Layout,
-    row: &Row,
-    auto: &ColumnPlace,
-    number: Vec<u8>,
-) -> Edit {
-    let comma: &[u8] = if row.values.is_empty() { b"" } else { b", " };
-    if layout.set_form {
-        let at = row.pieces.end;
-        return Edit {
-            pieces: at..at,
-            text: [comma, &quoted_name(form, auto), b" = ", &number].concat(),
-        };
-    }
-    let at = row.pieces.end - 1;
-    Edit { pieces: at..at, text: [comma, &number].concat() }
-}
-
-fn added_column(form: &InsertForm, auto: &ColumnPlace) -> Edit {
-    let name = quoted_name(form, auto);
-    match form.layout.list_close {
-        Some((close, empty)) => {
-            let comma: &[u8] = if empty { b"" } else { b", " };
-            Edit { pieces: close..close, text: [comma, &name].concat() }
-        }
-        None => {
-            let at = form.layout.values_word;
-            Edit { pieces: at..at, text: [b"(", name.as_slice(), b")"].concat() }
-        }
-    }
 }
 
 /// Whether a shard would say otherwise of a row because it gets that one alone: in modes that are not strict, servers

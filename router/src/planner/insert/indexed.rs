@@ -1,10 +1,6 @@
 //! The rows of global indexes that come with new rows of their table, where the statement tells their values.
 
-use super::{
-    ColumnPlace, InsertForm, Row,
-    bind::{RowId, store},
-    told,
-};
+use super::{ColumnPlace, InsertForm, Row, bind::store, ids::RowId, told};
 use crate::{
     bind::column_index,
     plan::{IndexRows, Refusal, ShardStatement},

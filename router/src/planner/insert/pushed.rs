@@ -10,7 +10,7 @@ use crate::{
     },
     touch::insert::reassigns,
 };
-use shardline_model::catalog::{Catalog, Table};
+use shardline_model::catalog::{Catalog, Table, TableKind};
 use sqlparser::ast::{Expr, Select, SelectItem, SetExpr, Statement};
 
 /// Words of queries whose rows are not those of each shard put together.
@@ -64,7 +64,9 @@ pub(crate) fn is_pushed(
     let mut sharded =
         (1..facts.instances.len()).filter(|i| facts.instances[*i].sharding().is_some());
     let (Some(source), None) = (sharded.next(), sharded.next()) else { return false };
-    let known = facts.instances.iter().all(|instance| instance.table.is_some());
+    let known = facts.instances.iter().all(|instance| {
+        instance.table.as_ref().is_some_and(|table| !matches!(table.kind, TableKind::Single { .. }))
+    });
     let Ok(columns) = listed_columns(head, table) else { return false };
     known && takes_key_along(pieces, facts, table, select, source, &columns)
 }

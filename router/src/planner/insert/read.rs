@@ -101,7 +101,7 @@ fn set_end(pieces: &Pieces<'_>, start: usize) -> usize {
     index
 }
 
-fn equal_sign(pieces: &Pieces<'_>, mut range: Range<usize>) -> Option<usize> {
+pub(super) fn equal_sign(pieces: &Pieces<'_>, mut range: Range<usize>) -> Option<usize> {
     range.find(|i| matches!(pieces.kind(*i), Some(TokenKind::Equal | TokenKind::Assign)))
 }
 

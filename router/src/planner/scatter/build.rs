@@ -4,6 +4,7 @@ mod target;
 
 mod groups;
 
+mod concatenation;
 mod distinct;
 
 mod columns;
@@ -150,7 +151,8 @@ impl<'a> Builder<'a> {
     /// Rows or whole groups: nothing of one row is on two shards.
     fn merge_rows(&mut self, group: &[KeyTarget]) -> Result<Merge, Refusal> {
         let shape = &self.form.shape;
-        let mut merge = Merge::default();
+        let mut merge =
+            Merge { whole_groups: !group.is_empty() || shape.distinct, ..Merge::default() };
         if shape.distinct && !self.covers_key(&self.item_columns()) {
             merge.distinct = Some(self.distinct_columns()?);
         }
@@ -169,6 +171,13 @@ impl<'a> Builder<'a> {
                 merge.order_by.push(OrderKey { column, descending: item.descending });
             }
         }
+        // MariaDB orders groups by their keys.
+        if shape.order_by.is_empty()
+            && !shape.distinct
+            && self.pieces.mode.server_version >= 100_000
+        {
+            self.order_by_keys(group, &mut merge)?;
+        }
         self.in_groups = false;
         self.limit(&mut merge)?;
         if shape.distinct && !self.hidden.is_empty() && merge.limit != Some(0) {
@@ -180,6 +189,15 @@ impl<'a> Builder<'a> {
             self.all_rows(shape.limit.as_ref().map(|limit| limit.pieces.clone()));
         }
         Ok(merge)
+    }
+
+    fn order_by_keys(&mut self, keys: &[KeyTarget], merge: &mut Merge) -> Result<(), Refusal> {
+        self.in_groups = true;
+        for key in keys {
+            let column = self.sort_column(key, true)?;
+            merge.order_by.extend(column.map(|column| OrderKey { column, descending: false }));
+        }
+        Ok(())
     }
 
     fn remove(&mut self, pieces: Range<usize>) {

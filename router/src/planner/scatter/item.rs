@@ -2,10 +2,10 @@
 //! plain aggregates, and how their values compare.
 
 use crate::{
-    bind::{BoundColumn, Facts},
+    bind::{BoundColumn, Facts, same_name},
     lexer::TokenKind,
     parse::{Pieces, piece_of},
-    plan::{BitFold, Refusal},
+    plan::{BitFold, Dispersion, Refusal},
     planner::scatter::{
         has_aggregate,
         weight::{Comparison, column_comparison},
@@ -50,12 +50,28 @@ pub(crate) struct Aggregate {
 }
 
 impl Aggregate {
+    /// Whether its values have more digits than their type shows: quotients, and floating-point columns with decimals.
+    pub(crate) fn hides_digits(&self, pieces: &Pieces<'_>, facts: &Facts) -> bool {
+        let rounded = || {
+            facts.columns().filter(|column| {
+                ["float(", "double("].iter().any(|kind| column.column_type.starts_with(kind))
+            })
+        };
+        self.function != AggregateFunction::Count
+            && self.argument.clone().any(|at| {
+                pieces.is(at, TokenKind::Slash)
+                    || rounded().any(|column| {
+                        pieces.identifier(at).is_some_and(|name| same_name(&name, &column.name))
+                    })
+            })
+    }
+
     /// Whether it would count a value twice that two shards have.
     pub(crate) fn counts_values_once(&self) -> bool {
-        use AggregateFunction::{Average, Bits, Count, Max, Min, Sum};
+        use AggregateFunction::{Average, Bits, Concatenation, Count, Dispersion, Max, Min, Sum};
         match self.function {
             Count | Sum | Average => self.distinct,
-            Min | Max | Bits(_) => false,
+            Min | Max | Bits(_) | Dispersion(_) | Concatenation => false,
         }
     }
 }
@@ -69,6 +85,9 @@ pub(crate) enum AggregateFunction {
     Max,
     Average,
     Bits(BitFold),
+    Dispersion(Dispersion),
+    /// GROUP_CONCAT; its argument has ORDER BY and SEPARATOR.
+    Concatenation,
 }
 
 impl Item {
@@ -173,6 +192,7 @@ pub(crate) fn column_at(
 
 fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
     use AggregateFunction::{Average, Bits, Count, Max, Min, Sum};
+    let dispersion = |sample, root| AggregateFunction::Dispersion(Dispersion { sample, root });
     let names = [
         ("COUNT", Count),
         ("SUM", Sum),
@@ -182,6 +202,14 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
         ("BIT_AND", Bits(BitFold::And)),
         ("BIT_OR", Bits(BitFold::Or)),
         ("BIT_XOR", Bits(BitFold::Xor)),
+        ("VARIANCE", dispersion(false, false)),
+        ("VAR_POP", dispersion(false, false)),
+        ("VAR_SAMP", dispersion(true, false)),
+        ("STD", dispersion(false, true)),
+        ("STDDEV", dispersion(false, true)),
+        ("STDDEV_POP", dispersion(false, true)),
+        ("STDDEV_SAMP", dispersion(true, true)),
+        ("GROUP_CONCAT", AggregateFunction::Concatenation),
     ];
     let (_, function) = names.into_iter().find(|(name, _)| pieces.is_word(expr.start, name))?;
     // MySQL's are bytes where the argument is.
@@ -200,7 +228,7 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
 
 /// How the values of an expression compare.
 pub(crate) fn comparison(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) -> Comparison {
-    match kind_of(pieces, expr, facts) {
+    match kind_of(pieces, without_parentheses(pieces, expr), facts) {
         ItemKind::Column(bound) => match facts.definition(bound) {
             Some(column) => column_comparison(column),
             None => Comparison::Unknown,
@@ -210,6 +238,8 @@ pub(crate) fn comparison(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts)
             | AggregateFunction::Sum
             | AggregateFunction::Average
             | AggregateFunction::Bits(_) => Comparison::ByType,
+            AggregateFunction::Dispersion(_) => Comparison::ByType,
+            AggregateFunction::Concatenation => Comparison::Unknown,
             AggregateFunction::Min | AggregateFunction::Max => {
                 match comparison(pieces, aggregate.argument, facts) {
                     // MIN and MAX of an ENUM compare its text.
@@ -239,4 +269,13 @@ pub(crate) fn same(pieces: &Pieces<'_>, a: Range<usize>, b: Range<usize>, facts:
                     _ => pieces.text(a) == pieces.text(b),
                 }
         })
+}
+
+pub(crate) fn without_parentheses(pieces: &Pieces<'_>, mut range: Range<usize>) -> Range<usize> {
+    while pieces.is(range.start, TokenKind::LeftParen)
+        && pieces.behind_parenthesis(range.start) == range.end
+    {
+        range = range.start + 1..range.end - 1;
+    }
+    range
 }

@@ -34,7 +34,7 @@ pub(crate) enum Comparison {
 const ADDRESS: &str = "CAST({} AS BINARY)";
 /// The digits of a UUID, those of versions 1 to 5 with the last part first.
 const UUID: &str = "IF(SUBSTR({},15,2) BETWEEN '01' AND '5f' AND SUBSTR({},20,1) >= '8', \
-    CONCAT(SUBSTR({},25),SUBSTR({},20,4),SUBSTR({},15,4),SUBSTR({},10,4),SUBSTR({},1,8)), REPLACE({},'-',''))";
+    CONCAT(SUBSTR({},25),SUBSTR({},20,4),SUBSTR({},15,4),SUBSTR({},10,4),SUBSTR({},1,8)), REPLACE({},'-',SPACE(0)))";
 
 /// How the values of a table's column compare.
 pub(crate) fn column_comparison(column: &Column) -> Comparison {

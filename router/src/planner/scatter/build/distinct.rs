@@ -4,11 +4,12 @@
 use super::{Builder, KeyTarget, refuse};
 use crate::{
     bind::BoundColumn,
-    lexer::TokenKind,
-    parse::Pieces,
-    plan::{BitFold, ColumnRef, MergeFunction, Refusal, SortColumn},
+    plan::{ColumnRef, MergeFunction, Refusal, SortColumn},
     planner::scatter::{
-        item::{Aggregate, AggregateFunction, ItemKind, column_at, comparison, kind_of},
+        item::{
+            Aggregate, AggregateFunction, ItemKind, column_at, comparison, kind_of,
+            without_parentheses,
+        },
         weight::{Comparison, Weights, has_fraction, is_number},
     },
     splice::Edit,
@@ -23,17 +24,8 @@ const NUMERIC_WORDS: &[&str] = &[
     "OR", "NOT", "IS", "BETWEEN", "IN",
 ];
 
-fn without_parentheses(pieces: &Pieces<'_>, mut range: Range<usize>) -> Range<usize> {
-    while pieces.is(range.start, TokenKind::LeftParen)
-        && pieces.behind_parenthesis(range.start) == range.end
-    {
-        range = range.start + 1..range.end - 1;
-    }
-    range
-}
-
 impl Builder<'_> {
-    /// Whether an aggregate counts values once of which several shards may have the same.
+    /// Whether an aggregate counts values once of which several shards may have the same, or puts them in order.
     pub(super) fn cuts_groups(&self) -> bool {
         let form = self.form;
         let items = form.items.iter().map(|item| item.kind.clone());
@@ -41,7 +33,9 @@ impl Builder<'_> {
         let order = order.map(|key| kind_of(self.pieces, key.expr.clone(), &form.facts));
         items.chain(order).any(|kind| match kind {
             ItemKind::Aggregate(aggregate) => {
-                aggregate.counts_values_once() && !self.covers_key(&self.arguments(&aggregate))
+                aggregate.function == AggregateFunction::Concatenation
+                    || (aggregate.counts_values_once()
+                        && !self.covers_key(&self.arguments(&aggregate)))
             }
             _ => false,
         })
@@ -65,6 +59,7 @@ impl Builder<'_> {
             ItemKind::Aggregate(aggregate) if aggregate.counts_values_once() => {
                 Some(self.arguments(aggregate))
             }
+            ItemKind::Aggregate(aggregate) => self.ordering_columns(aggregate),
             _ => None,
         });
         let counted: Vec<BoundColumn> = counted.flatten().collect();
@@ -91,13 +86,8 @@ impl Builder<'_> {
         let argument = self.splicer.text(aggregate.argument.clone());
         let name = match aggregate.function {
             AggregateFunction::Count => return b"COUNT(*)".to_vec(),
-            AggregateFunction::Sum => "SUM(",
             AggregateFunction::Average => "AVG(",
-            AggregateFunction::Min => "MIN(",
-            AggregateFunction::Max => "MAX(",
-            AggregateFunction::Bits(BitFold::And) => "BIT_AND(",
-            AggregateFunction::Bits(BitFold::Or) => "BIT_OR(",
-            AggregateFunction::Bits(BitFold::Xor) => "BIT_XOR(",
+            _ => "SUM(",
         };
         [name.as_bytes(), &argument, b")"].concat()
     }
@@ -131,7 +121,7 @@ impl Builder<'_> {
     }
 
     /// Cuts the shards' groups by an expression.
-    fn cut_by(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
+    pub(super) fn cut_by(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
         let text = self.splicer.text(expr.clone());
         let plain = |value| SortColumn { value, weight: None, pad: None };
         if self.is_constant(expr.clone()) {
@@ -185,7 +175,7 @@ impl Builder<'_> {
 
     /// Whether an expression is a number whatever its columns hold, or a column whose number
     /// is the same to SUM as to `+`. Servers round times with a fraction to be distinct.
-    fn is_numeric(&self, expr: Range<usize>) -> bool {
+    pub(super) fn is_numeric(&self, expr: Range<usize>) -> bool {
         let facts = &self.form.facts;
         if let Some(column) = column_at(self.pieces, expr.clone(), facts) {
             return facts.definition(column).is_some_and(|column| !has_fraction(column));

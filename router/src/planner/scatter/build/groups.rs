@@ -4,14 +4,15 @@
 use super::{Builder, KeyTarget, refuse};
 use crate::{
     plan::{
-        AggregateColumn, ColumnRef, Grouping, Merge, MergeFunction, OrderKey, Refusal, SortColumn,
+        AggregateColumn, ColumnRef, Grouping, Merge, MergeFunction, Moments, OrderKey, Refusal,
+        SortColumn,
     },
     planner::scatter::{
         has_aggregate,
         item::{Aggregate, AggregateFunction, ItemKind, comparison, kind_of},
         weight::Comparison,
     },
-    splice::Edit,
+    splice::{ALL_DIGITS, Edit},
 };
 use std::ops::Range;
 
@@ -56,10 +57,7 @@ impl Builder<'_> {
             }
         }
         if shape.order_by.is_empty() {
-            for key in keys {
-                let column = self.sort_column(key, true)?;
-                merge.order_by.extend(column.map(|column| OrderKey { column, descending: false }));
-            }
+            self.order_by_keys(keys, &mut merge)?;
         }
         self.in_groups = false;
         merge.grouping = Some(grouping);
@@ -71,7 +69,10 @@ impl Builder<'_> {
     /// Partial groups must all arrive: neither order nor limit before the merge.
     fn send_all_groups(&mut self, one_row: bool) {
         let shape = &self.form.shape;
-        self.remove(shape.order_pieces.clone());
+        // One row has no order, but a server says what is wrong with it.
+        if !(one_row && self.cuts.is_empty()) {
+            self.remove(shape.order_pieces.clone());
+        }
         let limit = shape.limit.as_ref().map(|limit| limit.pieces.clone());
         self.remove(limit.unwrap_or_default());
         let cuts = self.cuts.join(b", ".as_slice());
@@ -119,14 +120,16 @@ impl Builder<'_> {
                 "order them in the client, or group by the shard key",
             );
         }
-        if matches!(target, KeyTarget::Item(_)) {
+        let shows_all = !matches!(aggregate.function, AggregateFunction::Dispersion(_));
+        if matches!(target, KeyTarget::Item(_)) && shows_all {
             return self.sort_column(target, true);
         }
-        // It is not selected: the shards send it in a hidden column, which is merged too.
+        // It is not selected, or not with all digits: the shards send it in a hidden column, which is merged too.
         self.in_groups = false;
         let text = match cut && aggregate.counts_values_once() {
             true => self.uncut_text(&aggregate),
-            false => self.splicer.text(expr.clone()),
+            false if shows_all => self.splicer.text(expr.clone()),
+            false => [self.splicer.text(expr.clone()).as_slice(), b"+0e0"].concat(),
         };
         self.hidden.push(text);
         let column = ColumnRef::Hidden(self.hidden.len() - 1);
@@ -181,6 +184,26 @@ impl Builder<'_> {
         Ok(Some(AggregateColumn { column, function }))
     }
 
+    fn moments(&mut self, aggregate: &Aggregate) -> Result<Moments, Refusal> {
+        if !self.is_numeric(aggregate.argument.clone()) {
+            return refuse(
+                "the dispersion of what may be no number is not merged",
+                "CAST it to a number",
+            );
+        }
+        let value = self.splicer.text(aggregate.argument.clone());
+        let call = |name: &str| [name.as_bytes(), b"((", &value, b")+0e0)"].concat();
+        // The average of equal values may be another one, and their variance would not be 0.
+        let mean =
+            [b"IF(", call("VAR_POP").as_slice(), b"=0,", &call("MIN"), b",", &call("AVG"), b")"]
+                .concat();
+        Ok(Moments {
+            count: self.hidden(call("COUNT")),
+            mean: self.hidden(mean),
+            variance: self.hidden(call("VAR_POP")),
+        })
+    }
+
     /// How the aggregate `expr` comes together in `column`.
     fn merge_function(
         &mut self,
@@ -192,17 +215,33 @@ impl Builder<'_> {
         if cut && aggregate.counts_values_once() {
             return self.merge_distinct(aggregate);
         }
+        let hides_digits = aggregate.hides_digits(self.pieces, &self.form.facts);
+        if cut && hides_digits {
+            // Servers round each step of a sum in a table of groups, and the shards would have one.
+            return refuse("quotients beside DISTINCT values are not merged", "ROUND() them");
+        }
+        let with_digits =
+            |sum: Vec<u8>| if hides_digits { [&sum, ALL_DIGITS].concat() } else { sum };
         Ok(match aggregate.function {
             AggregateFunction::Count => MergeFunction::SumOfCounts,
+            AggregateFunction::Sum if hides_digits => {
+                MergeFunction::SumOf(self.hidden(with_digits(self.splicer.text(expr))))
+            }
             AggregateFunction::Sum => MergeFunction::Sum,
             AggregateFunction::Bits(fold) => MergeFunction::Bits(fold),
+            AggregateFunction::Dispersion(kind) => {
+                MergeFunction::Dispersion(kind, self.moments(aggregate)?)
+            }
+            AggregateFunction::Concatenation => {
+                MergeFunction::Concatenation(self.concatenation(aggregate)?)
+            }
             AggregateFunction::Average => {
                 let argument = self.splicer.text(aggregate.argument.clone());
                 let open = if aggregate.distinct { "(DISTINCT " } else { "(" };
                 let call =
                     |name: &str| [name.as_bytes(), open.as_bytes(), &argument, b")"].concat();
                 MergeFunction::Average {
-                    sum: self.hidden(call("SUM")),
+                    sum: self.hidden(with_digits(call("SUM"))),
                     count: self.hidden(call("COUNT")),
                 }
             }

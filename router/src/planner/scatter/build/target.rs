@@ -3,7 +3,7 @@
 
 use super::{Builder, KeyTarget, refuse};
 use crate::{
-    bind::BoundColumn,
+    bind::{BoundColumn, same_name},
     lexer::TokenKind,
     plan::Refusal,
     planner::scatter::item::{Item, ItemKind, column_at, same},
@@ -36,6 +36,14 @@ impl Builder<'_> {
                     if let Some(index) = self.form.items.iter().position(named) {
                         return Ok(KeyTarget::Item(index));
                     }
+                }
+                if pieces.is(expr.start, TokenKind::QuotedIdentifier)
+                    && !facts.columns().any(|column| same_name(&column.name, &name))
+                {
+                    return refuse(
+                        "a key may name a select item by its text",
+                        "give the item an alias",
+                    );
                 }
             }
         }

@@ -1,0 +1,65 @@
+//! A select item without an alias is called by its text. Where that changes, it gets the old one as an alias.
+
+use crate::{
+    lexer::SqlMode,
+    parse::{self, Pieces, piece_of},
+    planner::shape,
+    template::alias,
+};
+use sqlparser::ast::{Select, SelectItem, Statement, Visit, Visitor};
+use std::ops::{ControlFlow, Range};
+
+/// A statement with other texts for ranges of its bytes, which do not overlap. Its columns keep their names.
+pub fn replaced(sql: &[u8], mode: SqlMode, mut edits: Vec<(Range<usize>, Vec<u8>)>) -> Vec<u8> {
+    if !edits.is_empty()
+        && let Ok(pieces) = Pieces::of(sql, mode)
+    {
+        let parsed = parse::parse(&pieces).ok();
+        let items = nameless(&pieces, parsed.as_ref().map(|parsed| &*parsed.statement));
+        let aliases = items.iter().filter_map(|item| {
+            let (start, end) = (pieces.start_of(item.start), pieces.end_of(item.end));
+            let changes = edits.iter().any(|(place, _)| start <= place.start && place.end <= end);
+            changes.then(|| (end..end, alias(&pieces, item).text))
+        });
+        edits.extend(aliases.collect::<Vec<_>>());
+    }
+    edits.sort_by_key(|(place, _)| (place.start, place.end));
+    let (mut text, mut copied) = (Vec::with_capacity(sql.len()), 0);
+    for (place, other) in edits {
+        text.extend([&sql[copied..place.start], b" ", &other, b" "].concat());
+        copied = place.end;
+    }
+    text.extend_from_slice(&sql[copied..]);
+    text
+}
+
+/// Such items of all SELECTs of a query; of other statements those that words tell.
+pub(crate) fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>) -> Vec<Range<usize>> {
+    let Some(Statement::Query(query)) = statement else { return shape::unnamed(pieces) };
+    let mut finder = Finder { pieces, found: Vec::new() };
+    // It never breaks off.
+    let _ = query.visit(&mut finder);
+    finder.found
+}
+
+struct Finder<'a> {
+    pieces: &'a Pieces<'a>,
+    found: Vec<Range<usize>>,
+}
+
+impl Visitor for Finder<'_> {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
+        let verb =
+            piece_of(&select.select_token.0.span).filter(|at| self.pieces.is_word(*at, "SELECT"));
+        let places = verb.map(|verb| shape::items_behind(self.pieces, verb)).unwrap_or_default();
+        if places.len() == select.projection.len() {
+            let items = places.into_iter().zip(&select.projection);
+            self.found.extend(items.filter_map(|(place, item)| {
+                matches!(item, SelectItem::UnnamedExpr(_)).then_some(place)
+            }));
+        }
+        ControlFlow::Continue(())
+    }
+}

@@ -1,0 +1,228 @@
+//! The AUTO_INCREMENT column of new rows: what each gets, how that is written, and what the client is told.
+
+use super::{ColumnPlace, InsertForm, Layout, Row, bind::refused, known, read::Source};
+use crate::{
+    plan::{InsertId, Refusal},
+    route::Values,
+    splice::Edit,
+    template::{BindError, BindInput},
+};
+use shardline_model::{
+    catalog::{Column, TableKind},
+    key::Literal,
+    predicate::quote_identifier,
+};
+use smallvec::SmallVec;
+
+/// What a row's AUTO_INCREMENT column gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowId {
+    /// A new one from the sequence.
+    Generated(u64),
+    /// What the statement says.
+    Explicit(i128),
+}
+
+impl RowId {
+    fn explicit(&self) -> Option<u64> {
+        match self {
+            RowId::Explicit(id) => u64::try_from(*id).ok(),
+            RowId::Generated(_) => None,
+        }
+    }
+}
+
+/// The ids of rows; one is kept in place.
+pub(crate) type RowIds = SmallVec<[RowId; 1]>;
+
+/// The id of every row; empty when the table has no AUTO_INCREMENT column.
+pub(crate) fn row_ids(
+    form: &InsertForm,
+    input: &BindInput<'_>,
+    values: &Values<'_>,
+) -> Result<RowIds, BindError> {
+    let Some(auto) = &form.auto else { return Ok(RowIds::new()) };
+    let mut ids = RowIds::with_capacity(form.rows.len());
+    let mut generated = 0u64;
+    for row in &form.rows {
+        let id = match explicit_id(form, row, auto, values)? {
+            Some(value) => RowId::Explicit(value),
+            None => {
+                generated += 1;
+                RowId::Generated(generated - 1)
+            }
+        };
+        ids.push(id);
+    }
+    if form.ids_only_generated && ids.iter().any(|id| matches!(id, RowId::Explicit(_))) {
+        let column = &form.table.columns[auto.column].name;
+        return refused(
+            format!(
+                "an explicit value for '{column}', whose uniqueness over the shards only the cluster's sequence keeps"
+            ),
+            "leave the column out, or SET shardline_allow_explicit_ids = 1 and vouch for unique values",
+        );
+    }
+    if generated == 0 {
+        return Ok(ids);
+    }
+    let above = ids.iter().filter_map(RowId::explicit).max().unwrap_or(0);
+    let needed = BindError::NeedsIds { table: form.table.id, count: generated, above };
+    let range = input.ids.clone().ok_or_else(|| needed.clone())?;
+    if range.end.saturating_sub(range.start) < generated {
+        return Err(needed);
+    }
+    check_room(&form.table.columns[auto.column], range.start + generated - 1)?;
+    for id in &mut ids {
+        if let RowId::Generated(number) = id {
+            *number += range.start;
+        }
+    }
+    Ok(ids)
+}
+
+/// In a mode that is not strict each shard would store the highest value of the type instead of a higher one.
+fn check_room(column: &Column, id: u64) -> Result<(), BindError> {
+    let widths = [("int", 31), ("mediumint", 23), ("smallint", 15), ("tinyint", 7)];
+    let bits = widths
+        .iter()
+        .find(|(name, _)| column.column_type.starts_with(name))
+        .map_or(63, |(_, bits)| *bits);
+    if id >> bits == 0 || (id >> bits == 1 && column.column_type.contains("unsigned")) {
+        return Ok(());
+    }
+    Err(BindError::Refused(Refusal {
+        code: 167,
+        reason: format!("Out of range value for column '{}' at row 1", column.name),
+        hint: "its generated numbers are used up: give it a wider type".into(),
+    }))
+}
+
+/// The id that a row names; None when the sequence gives one.
+fn explicit_id(
+    form: &InsertForm,
+    row: &Row,
+    auto: &ColumnPlace,
+    values: &Values<'_>,
+) -> Result<Option<i128>, BindError> {
+    let column = &form.table.columns[auto.column].name;
+    let Some(position) = auto.position else { return Ok(None) };
+    let value = match row.values.get(position).map(|(_, source)| source) {
+        None | Some(Source::Default) => return Ok(None),
+        Some(source) => known(source).and_then(|value| values.get(value)),
+    };
+    let number = match value {
+        Some(Literal::Null) => return Ok(None),
+        Some(Literal::Integer(number)) => number,
+        Some(Literal::Text(text)) if text.parse::<i128>().is_ok() => text.parse().unwrap_or(0),
+        _ => {
+            return refused(
+                format!("the value of AUTO_INCREMENT column '{column}' is not a plain number"),
+                "give an integer literal, NULL or DEFAULT",
+            );
+        }
+    };
+    Ok((number != 0 || values.mode.no_auto_value_on_zero).then_some(number))
+}
+
+pub(super) fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
+    if let TableKind::Single { .. } = form.table.kind {
+        return InsertId::FromServer;
+    }
+    let first = ids.iter().find_map(|id| match id {
+        RowId::Generated(id) => Some(*id),
+        RowId::Explicit(_) => None,
+    });
+    if let Some(first) = first {
+        let count = ids.iter().filter(|id| matches!(id, RowId::Generated(_))).count() as u64;
+        return match form.may_keep_rows {
+            true => InsertId::Offered { first, count, is_set: form.sets_id },
+            false => InsertId::Generated(first),
+        };
+    }
+    let explicit = || ids.iter().filter_map(RowId::explicit);
+    match (explicit().next_back(), explicit().max()) {
+        (Some(shown), Some(high)) => {
+            InsertId::Explicit { shown, high, table: form.table.id, is_set: form.sets_id }
+        }
+        _ => InsertId::None,
+    }
+}
+
+/// The edits that put generated ids into the text.
+pub(super) fn id_edits(form: &InsertForm, ids: &[RowId]) -> Vec<Edit> {
+    let Some(auto) = &form.auto else { return Vec::new() };
+    let mut edits = Vec::new();
+    let mut added = false;
+    for (row, id) in form.rows.iter().zip(ids) {
+        let RowId::Generated(id) = id else { continue };
+        let number = id.to_string().into_bytes();
+        match auto.position {
+            Some(position) => {
+                if let Some((range, _)) = row.values.get(position) {
+                    edits.push(Edit { pieces: range.clone(), text: number });
+                }
+            }
+            None => {
+                added = true;
+                edits.push(added_value(form, &form.layout, row, auto, number));
+            }
+        }
+    }
+    if added && !form.layout.set_form {
+        edits.push(added_column(form, auto));
+    }
+    edits
+}
+
+fn quoted_name(form: &InsertForm, auto: &ColumnPlace) -> Vec<u8> {
+    format!("`{}`", form.table.columns[auto.column].name.replace('`', "``")).into_bytes()
+}
+
+fn added_value(
+    form: &InsertForm,
+    layout: &Layout,
+    row: &Row,
+    auto: &ColumnPlace,
+    number: Vec<u8>,
+) -> Edit {
+    let comma: &[u8] = if row.values.is_empty() { b"" } else { b", " };
+    if layout.set_form {
+        let at = row.pieces.end;
+        return Edit {
+            pieces: at..at,
+            text: [comma, &quoted_name(form, auto), b" = ", &number].concat(),
+        };
+    }
+    let at = row.pieces.end - 1;
+    Edit { pieces: at..at, text: [comma, &number].concat() }
+}
+
+fn added_column(form: &InsertForm, auto: &ColumnPlace) -> Edit {
+    let name = quoted_name(form, auto);
+    match form.layout.list_close {
+        Some((close, empty)) => {
+            let comma: &[u8] = if empty { b"" } else { b", " };
+            Edit { pieces: close..close, text: [comma, &name].concat() }
+        }
+        None => {
+            let at = form.layout.values_word;
+            Edit { pieces: at..at, text: [b"(", name.as_slice(), b")"].concat() }
+        }
+    }
+}
+
+/// See [`Write::taken`](crate::plan::Write::taken). Of one row a server tells it.
+pub(super) fn taken(form: &InsertForm, id: InsertId) -> Option<String> {
+    let InsertId::Offered { first, count, .. } = id else { return None };
+    let is_plain =
+        !form.returning && !form.traits.assigns_variables && form.others == Default::default();
+    let (table, auto) =
+        (&form.table, form.auto.as_ref().filter(|_| form.rows.len() > 1 && is_plain)?);
+    let [database, name, id] = [&table.database, &table.name, &table.columns[auto.column].name]
+        .map(|name| quote_identifier(name));
+    Some(format!(
+        "SELECT MIN({id}) FROM {database}.{name} WHERE {id} BETWEEN {first} AND {}",
+        first + count - 1
+    ))
+}

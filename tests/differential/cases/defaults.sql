@@ -1,0 +1,93 @@
+-- What a table's definition does to rows that are changed on copies.
+#!loosely
+#!origins
+SET timestamp = 1700000000;
+CREATE TABLE df (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, n INT CHECK (n < 500), more INT DEFAULT (n + 11), made DATETIME DEFAULT CURRENT_TIMESTAMP, seen TIMESTAMP NULL ON UPDATE CURRENT_TIMESTAMP, twice INT AS (n * 2) VIRTUAL, kept INT AS (n * 3) STORED) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE df_unique (id INT NOT NULL PRIMARY KEY, u INT UNIQUE, n INT, made DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP, seen TIMESTAMP NULL ON UPDATE CURRENT_TIMESTAMP) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE df_all (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, s VARCHAR(20), made DATETIME DEFAULT CURRENT_TIMESTAMP, seen TIMESTAMP NULL ON UPDATE CURRENT_TIMESTAMP, FULLTEXT (s)) /*!999999 BROADCAST */;
+INSERT INTO df (n) VALUES (1), (2), (3);
+INSERT INTO df (n) SELECT n + 10 FROM df ORDER BY id;
+INSERT INTO df_unique (id, u) VALUES (1, 1), (2, 2);
+INSERT INTO df_unique (id, u) VALUES (3, 1), (4, 4) ON DUPLICATE KEY UPDATE n = 1;
+INSERT IGNORE INTO df_unique (id, u) SELECT id, n FROM df;
+INSERT INTO df_all (s) VALUES ('apple'), ('pear');
+SET timestamp = 1700009999;
+UPDATE df_all JOIN df USING (id) SET s = 'plum', n = 7 WHERE MATCH (s) AGAINST ('apple');
+UPDATE df SET id = 50 WHERE id = 2;
+INSERT INTO df (n) VALUES (9);
+#! error 4025
+INSERT INTO df (n) SELECT n * 100 FROM df;
+SELECT * FROM df ORDER BY id;
+SELECT * FROM df_unique ORDER BY id;
+SELECT * FROM df_all ORDER BY id;
+-- All copies of a row get one default.
+CREATE TABLE df_random (id INT NOT NULL PRIMARY KEY, u CHAR(36) DEFAULT (UUID())) /*!999999 BROADCAST */;
+INSERT INTO df_random VALUES (1, DEFAULT);
+INSERT INTO df_random VALUES (2, ''), (3, '');
+UPDATE df_random SET u = DEFAULT WHERE id = 2;
+SET timestamp = DEFAULT;
+ALTER TABLE df_random ADD at DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6);
+SELECT COUNT(DISTINCT u), COUNT(DISTINCT at) FROM df, df_random;
+-- Numbers go on behind all that rows have had.
+#! plain
+ALTER TABLE df_random MODIFY id INT NOT NULL AUTO_INCREMENT;
+#! cluster
+ALTER TABLE df_random MODIFY id INT NOT NULL AUTO_INCREMENT;
+INSERT INTO df_random (u) VALUES ('');
+UPDATE df_random SET id = 20 WHERE id = 1;
+INSERT INTO df_random (u) VALUES ('');
+CREATE TABLE df_single (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, n INT) AUTO_INCREMENT = 100;
+INSERT INTO df_single (n) SELECT COUNT(*) FROM df;
+-- The insert id where rows meet others.
+CREATE TABLE df_met (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL UNIQUE, n INT) /*!999999 SHARD BY HASH (k) */;
+INSERT IGNORE INTO df_met (k) VALUES (1), (2), (3), (4);
+INSERT INTO df_met (k) VALUES (2) ON DUPLICATE KEY UPDATE id = LAST_INSERT_ID(id);
+SELECT LAST_INSERT_ID();
+INSERT INTO df_met (k) VALUES (3) ON DUPLICATE KEY UPDATE n = 1;
+SELECT LAST_INSERT_ID();
+INSERT INTO df_met (k) VALUES (5) ON DUPLICATE KEY UPDATE n = 1;
+INSERT IGNORE INTO df_met (k) VALUES (1), (2), (3);
+SELECT k FROM df_met WHERE id = LAST_INSERT_ID();
+#! plain
+INSERT INTO df_met (k) VALUES (1), (30), (31), (2) ON DUPLICATE KEY UPDATE n = 2;
+#! cluster
+INSERT INTO df_met (k) VALUES (1), (30), (31), (2) ON DUPLICATE KEY UPDATE n = 2;
+SELECT k FROM df_met WHERE id = LAST_INSERT_ID();
+#! mariadb
+INSERT INTO df_met (k) VALUES (40) RETURNING k;
+SELECT k FROM df_met WHERE id = LAST_INSERT_ID();
+UPDATE df_met SET id = 4, n = 4 WHERE id = 4;
+UPDATE df_met SET k = k + 100 WHERE id = 3;
+#! refused error 1062
+UPDATE df_met SET id = 1 WHERE k = 4;
+UPDATE df SET _rowid = 77 WHERE id = 1;
+SELECT id FROM df WHERE id = 77;
+INSERT INTO df (id) VALUES (77) ON DUPLICATE KEY UPDATE n = LAST_INSERT_ID(n + 7);
+SELECT LAST_INSERT_ID();
+INSERT IGNORE INTO df (id) VALUES (77);
+CREATE TABLE df_keys (id INT NOT NULL PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+INSERT IGNORE INTO df_keys VALUES (NULL, 0), (1, 1);
+INSERT INTO df_keys VALUES (1, 1) ON DUPLICATE KEY UPDATE id := 40;
+SELECT * FROM df_keys WHERE id = 40;
+CREATE VIEW df_constant AS SELECT id, 1 AS one FROM df_keys;
+SELECT id FROM df_constant ORDER BY one, id DESC;
+-- Other kinds of tables.
+CREATE TEMPORARY TABLE df_memory (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, n INT) ENGINE = MEMORY;
+INSERT INTO df_memory (n) SELECT n FROM df ORDER BY id;
+SELECT * FROM df_memory ORDER BY id;
+CREATE TABLE df_places (id INT NOT NULL PRIMARY KEY, n INT, p POINT NOT NULL) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO df_places SELECT id, n, POINT(n, n) FROM df;
+SELECT a.id FROM df_places a JOIN df_places b ON a.n = b.id ORDER BY 1;
+#! mariadb
+CREATE TABLE df_versions (id INT NOT NULL PRIMARY KEY, n INT) WITH SYSTEM VERSIONING SELECT 1 id, 3 n;
+#! mariadb
+UPDATE df_versions v JOIN df ON df.n = v.n SET v.n = 2;
+CREATE TABLE df_parent (id INT NOT NULL PRIMARY KEY, n INT) /*!999999 BROADCAST */;
+CREATE TABLE df_child (id INT NOT NULL PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES df_parent (id)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO df_parent VALUES (1, 1), (2, 2);
+INSERT INTO df_child VALUES (1, 1);
+UPDATE df_parent SET n = 5;
+#! error 1451
+DELETE FROM df_parent;
+DELETE FROM df_parent WHERE id = 2;
+SELECT COUNT(*), SUM(p.n) FROM df, df_parent p;
