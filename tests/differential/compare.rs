@@ -164,6 +164,9 @@ fn shown(statement: &Statement, set: &Set) -> Vec<String> {
                     Ok(plain) => _ = write!(text, "{plain:?} "),
                     Err(_) => _ = write!(text, "{bytes:02x?} "),
                 },
+                Value::Double(number) if statement.representative.contains(&index) => {
+                    _ = write!(text, "~{:?} ", number + 0.0)
+                }
                 other => _ = write!(text, "{other:?} "),
             }
         }
@@ -196,7 +199,8 @@ fn folded(bytes: &[u8]) -> String {
             other => other,
         })
         .collect();
-    plain.replace("ss", "s")
+    // The two zeros of floating point are one group too.
+    if plain == "-0" { "0".into() } else { plain.replace("ss", "s") }
 }
 
 fn difference_of_rows(a: &[String], b: &[String]) -> String {

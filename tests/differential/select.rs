@@ -234,7 +234,8 @@ impl Select<'_> {
         false
     }
 
-    fn aggregate(&mut self, index: usize) -> String {
+    /// In groups a server rounds quotients as its plan has it.
+    fn aggregate(&mut self, index: usize, in_groups: bool) -> String {
         let number = [Class::Int, Class::Wide, Class::Decimal, Class::Double];
         if self.counts_distinct && self.maker.random.percent(25) {
             return self.distinct_aggregate();
@@ -250,6 +251,7 @@ impl Select<'_> {
                 None => "COUNT(1)".into(),
             },
             4 => match self.maker.column_of(&[Class::Int]) {
+                Some((name, _)) if in_groups => format!("SUM({name} * 2 + 1)"),
                 Some((name, _)) => self
                     .maker
                     .random
@@ -315,7 +317,7 @@ impl Select<'_> {
         }
         let count = self.maker.random.between(1, 3) as usize;
         for number in 0..count {
-            let aggregate = self.aggregate(keys.len() + number);
+            let aggregate = self.aggregate(keys.len() + number, true);
             let alias = if self.maker.random.percent(30) {
                 format!(" AS total{number}")
             } else {
@@ -365,7 +367,7 @@ impl Select<'_> {
             if number > 0 {
                 self.text.push(", ");
             }
-            let aggregate = self.aggregate(number);
+            let aggregate = self.aggregate(number, false);
             self.text.push(&aggregate);
         }
         self.source_and_filter();

@@ -216,11 +216,12 @@ impl Session {
             let text = "Result consisted of more than one row";
             return Err(SqlError::of_program(1172, b"42000", text).into());
         }
+        let found = !rows.rows.is_empty();
+        (self.values.found_rows, self.values.row_count) = (found.into(), found.into());
         let Some(row) = rows.rows.pop() else {
             self.diagnostics.push(Level::Warning, NO_DATA, NO_DATA_TEXT);
             return self.warned();
         };
-        self.values.row_count = 1;
         self.affected += 1;
         let cells = rows.columns.into_iter().zip(row);
         let cells = cells.map(|(column, value)| Cell { column, value });

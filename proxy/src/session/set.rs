@@ -451,7 +451,7 @@ async fn in_utf8(
     sql: &str,
 ) -> Result<TextResult, BackendError> {
     let names = state.names();
-    let converts = names.results().is_none_or(|results| !results.starts_with("utf8"));
+    let converts = names.results() != Some("utf8mb4");
     if converts {
         connection.query_ok(b"SET character_set_results = utf8mb4").await?;
     }

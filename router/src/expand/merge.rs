@@ -7,6 +7,7 @@ use crate::{
     lexer::SqlMode,
     parse::{self, Pieces, piece_of},
     planner::{
+        functions,
         scatter::{
             has_aggregate,
             item::{Item, ItemKind},
@@ -123,6 +124,7 @@ impl Written {
             && shape.having.is_none()
             && shape.limit.is_none()
             && !shape.into
+            && functions::calls(&pieces, 0..shape.list_end, &["RAND", "ROWNUM"]).is_none()
             && !windows
             && !has_aggregate(&pieces, 0..pieces.len());
         // A number in ORDER BY is a column's place.

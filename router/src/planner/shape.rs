@@ -274,6 +274,14 @@ pub(crate) fn items_behind(pieces: &Pieces<'_>, verb: usize) -> Vec<Range<usize>
     pieces.split_commas(start..end.min(pieces.len()))
 }
 
+/// Where the ORDER BY begins that is about a whole UNION, EXCEPT or INTERSECT.
+pub(crate) fn order_of_union(pieces: &Pieces<'_>) -> Option<usize> {
+    let mut top = std::iter::successors(Some(0), |at| Some(behind(pieces, *at)))
+        .take_while(|at| *at < pieces.len());
+    top.find(|at| pieces.is_any_word(*at, &["UNION", "EXCEPT", "INTERSECT"]))?;
+    top.find(|at| matches!(clause_at(pieces, *at), Some((Clause::OrderBy, _))))
+}
+
 /// The next piece that is not within parentheses which open here.
 fn behind(pieces: &Pieces<'_>, at: usize) -> usize {
     if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }

@@ -22,6 +22,8 @@ SELECT id FROM rw WHERE id = 4 AND MATCH (s) AGAINST ('cherry' WITH QUERY EXPANS
 SELECT a.id FROM rw a JOIN rw_copy b ON b.id = a.n WHERE MATCH (a.s) AGAINST ('socks plum' WITH QUERY EXPANSION) ORDER BY 1;
 SELECT id FROM rw WHERE MATCH (s) AGAINST ('nothing' WITH QUERY EXPANSION);
 UPDATE rw SET n = n * 2 WHERE MATCH (s) AGAINST ('tree' WITH QUERY EXPANSION);
+#! mariadb
+SELECT id, s FROM rw UNION SELECT 0, 'pie' ORDER BY MATCH (s) AGAINST ('+pie' IN BOOLEAN MODE), id;
 -- Views.
 CREATE VIEW rw_some AS SELECT id, 100 DIV (n + 1) AS part FROM rw WHERE id > 1;
 CREATE VIEW rw_sum AS SELECT SUM(part) AS total FROM rw_some;
@@ -40,6 +42,8 @@ DELETE FROM rw WHERE id > 10;
 #! mariadb
 CREATE OR REPLACE FUNCTION rw_total() RETURNS INT READS SQL DATA RETURN (SELECT MAX(n) FROM rw);
 SELECT rw_total();
+CREATE VIEW rw_random AS SELECT id, RAND() r FROM rw;
+SELECT COUNT(*) FROM rw_random WHERE r = r;
 CREATE ALGORITHM = TEMPTABLE VIEW rw_fixed AS SELECT id, n FROM rw;
 #! error 1288
 UPDATE rw_fixed SET n = 0;

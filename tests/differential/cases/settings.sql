@@ -30,6 +30,12 @@ CALL sg_first(1);
 COMMIT;
 CREATE PROCEDURE sg_rate(v DECIMAL(10,2), r DECIMAL(10,6)) BEGIN DECLARE a, b DECIMAL(20,10); DECLARE c DOUBLE; SET a = v / 365; SELECT AVG(id) m, SUM(id) / 13 INTO b, c FROM sg WHERE id < 12; SELECT a, b, c, r; END;
 CALL sg_rate(1000, 5 / 7);
+CREATE PROCEDURE sg_found() BEGIN DECLARE v INT; DECLARE CONTINUE HANDLER FOR NOT FOUND BEGIN END; SELECT 1; SELECT id INTO v FROM sg WHERE id = 99; SELECT FOUND_ROWS(); END;
+CALL sg_found();
+SET NAMES utf8mb3;
+SET @wide = _utf8mb4 x'F09F9880';
+SET NAMES utf8mb4;
+SELECT DISTINCT HEX(@wide) FROM sg;
 SET @typed = CAST(NULL AS SIGNED);
 SELECT id FROM sg ORDER BY @typed, id;
 -- A statement stays in the database that it was prepared in.

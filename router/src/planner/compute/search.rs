@@ -5,6 +5,7 @@ use super::{Brought, ComputeForm};
 use crate::{
     parse::Pieces,
     plan::{Carried, FetchColumn},
+    planner::shape,
     search::Match,
     splice::Edit,
 };
@@ -23,7 +24,10 @@ pub(super) struct Search {
 
 impl ComputeForm {
     pub(super) fn search_on_shards(&mut self, pieces: &Pieces<'_>) {
-        for start in (0..pieces.len()).filter(|at| pieces.is_word(*at, "MATCH")) {
+        // In the order of a union a server searches the rows of the result.
+        for start in (0..shape::order_of_union(pieces).unwrap_or(pieces.len()))
+            .filter(|at| pieces.is_word(*at, "MATCH"))
+        {
             // What is left as it is, the server refuses.
             self.search_at(pieces, start);
         }
