@@ -78,12 +78,15 @@ impl Session {
     ) -> Result<(), Failure> {
         let own = !self.transaction.is_transactional() && planned.is_silent_write();
         let was_open = self.transaction.is_open();
+        // What has other statements inside is never done twice.
+        let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
         let mut repeats = 0;
         loop {
             let done = self.carry_out_once(planned, statement).await;
             if let Err(Failure::Sql(error)) = &done
                 && error.is_unmerged()
+                && is_plain
                 && (self.transaction.is_open() || !was_open)
             {
                 tracing::debug!(%error, "a merge is given up; its rows are brought to one server");
