@@ -198,7 +198,7 @@ impl Server {
         if xid.counter < below {
             self.roll_back(id, 0);
             self.oracle.truth(|truth| truth.counts.refused_late += 1);
-            return AbortAnswer::Forgotten;
+            return AbortAnswer::of_duplicate(xid, Reading::Absent { below });
         }
         self.note(id, Change::Gtx(names, Decision::Aborted));
         self.commit(id).await;

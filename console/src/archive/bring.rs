@@ -7,10 +7,11 @@ use super::{
     log_file::behind,
     place::Place,
     reach::Reach,
-    record::{Form, Point, Reached},
+    record::{Form, Point},
     route::{Route, Stretch, route},
     tools::{Kit, LoginFile, Tool},
-    whole::{committed, missing},
+    trail::trail,
+    whole::steps_on,
 };
 use crate::{
     local::{self, Programs},
@@ -34,8 +35,6 @@ use std::{
     sync::Arc,
 };
 
-/// How often shards are brought on for transactions that others know to be committed.
-const ROUNDS_MAX: u32 = 50;
 /// The longest packet, as the servers take it.
 const PACKETS: &str = "--max-allowed-packet=1G";
 
@@ -106,13 +105,16 @@ impl Past {
         homes: &BTreeMap<ShardId, Home>,
         login: &Account,
     ) -> Result<(), OperationError> {
+        let past = self.clone();
+        let past = blocking(move || past.whole()).await?;
         // Who loses power meanwhile begins anew. One client alone would wait for the disk at each transaction.
         let usual = hurry(homes, login).await?;
-        self.load_all(homes, login).await?;
-        self.make_whole(homes, login).await?;
+        past.load_all(homes, login).await?;
         for (shard, settings) in usual {
             let Some(home) = homes.get(&shard) else { continue };
-            Server::connect("restored", &home.address, login).await?.run(&settings).await?;
+            let mut server = Server::connect("restored", &home.address, login).await?;
+            past.check(shard, &mut server).await?;
+            server.run(&settings).await?;
         }
         Ok(())
     }
@@ -256,64 +258,38 @@ impl Past {
         Ok(())
     }
 
-    /// Checks that each shard is where it should be, and brings those on that lack a part of what is committed.
-    async fn make_whole(
-        &self,
-        homes: &BTreeMap<ShardId, Home>,
-        login: &Account,
-    ) -> Result<(), OperationError> {
-        let mut reached = self.point.shards.clone();
-        for _ in 0..ROUNDS_MAX {
-            let mut wanted: BTreeMap<ShardId, Vec<Vec<u8>>> = BTreeMap::new();
-            for (shard, home) in homes {
-                let mut server = Server::connect("restored", &home.address, login).await?;
-                self.check(*shard, &mut server, &reached).await?;
-                for (xid, branches) in committed(&mut server).await? {
-                    for branch in branches {
-                        wanted.entry(branch).or_default().push(xid.clone());
-                    }
-                }
-            }
-            let mut moved = false;
-            for (shard, xids) in wanted {
-                let (Some(at), Some(home)) = (reached.get_mut(&shard), homes.get(&shard)) else {
-                    continue;
-                };
-                let (place, from) = (self.place.clone(), at.clone());
-                let to = blocking(move || missing(&place, shard, &from, &xids)).await?;
-                let Some(to) = to else { continue };
-                let stretch = Stretch { run: at.run, from: at.gtid.clone(), to: to.clone() };
-                let (past, home, login) = (self.clone(), home.clone(), login.clone());
-                let kit = kit_of(&home, &login).await?;
-                blocking(move || {
-                    let (log, dialect) = (home.scratch.with_extension("said"), kit.dialect);
-                    let file = LoginFile::write(&home.scratch, &home.address, &login, dialect)?;
-                    past.replay(shard, &stretch, &kit, &file, &log)
-                })
-                .await?;
-                at.gtid.join(&to);
-                moved = true;
-            }
-            if !moved {
-                return Ok(());
-            }
+    /// The same moment, where shards go on to what others stand on. It blocks its thread.
+    fn whole(mut self) -> Result<Self, OperationError> {
+        if self.point.shards.len() < 2 {
+            return Ok(self);
         }
-        let message = "there is no moment at which all transactions are whole";
-        Err(OperationError::failed("torn", message).hint("take one that is a second earlier"))
+        let mut trails = BTreeMap::new();
+        for (shard, at) in &self.point.shards {
+            trails.insert(*shard, trail(&self.place, *shard, at)?);
+        }
+        let steps = steps_on(&trails).ok_or_else(|| {
+            let message =
+                "the moment is too close to a failover to tell which transactions were whole";
+            OperationError::precondition("failover", message)
+                .hint("take one that is ten seconds earlier, or later")
+        })?;
+        for ((shard, at), route) in self.point.shards.iter_mut().zip(self.routes.values_mut()) {
+            let Some(count) = steps.get(shard) else { continue };
+            let from = at.gtid.clone();
+            trails[shard].behind[..*count].iter().for_each(|step| at.gtid.reach(step.gtid.clone()));
+            route.stretches.push(Stretch { run: at.run, from, to: at.gtid.clone() });
+        }
+        Ok(self)
     }
 
-    async fn check(
-        &self,
-        shard: ShardId,
-        server: &mut Server,
-        reached: &BTreeMap<ShardId, Reached>,
-    ) -> Result<(), OperationError> {
+    /// Checks that a shard is where it should be.
+    async fn check(&self, shard: ShardId, server: &mut Server) -> Result<(), OperationError> {
         let has_logs = self.routes.get(&shard).is_some_and(|route| !route.stretches.is_empty());
         let dialect = Dialect::of_server(server).await?;
         let rows = server.texts(dialect.reached()).await?;
         let at = rows.first().and_then(|row| row.get(1)?.parse().ok());
         let at: Reach = at.unwrap_or_default();
-        match reached.get(&shard) {
+        match self.point.shards.get(&shard) {
             Some(wanted) if has_logs && !at.has(&wanted.gtid) => {
                 let message = format!("shard {shard} came to {at}, not to {}", wanted.gtid);
                 Err(OperationError::failed("incomplete", message))

@@ -74,7 +74,7 @@ impl LogFile {
     }
 }
 
-fn broken(path: &Path, why: &str) -> OperationError {
+pub(super) fn broken(path: &Path, why: &str) -> OperationError {
     OperationError::failed("log", format!("cannot read {}: {why}", path.display()))
 }
 

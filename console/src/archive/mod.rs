@@ -22,6 +22,7 @@ pub mod keeper;
 
 mod accounts;
 mod files;
+mod trail;
 mod whole;
 
 pub mod bring;

@@ -65,17 +65,6 @@ impl Reach {
         }
     }
 
-    /// Goes on to where another one is.
-    pub(super) fn join(&mut self, other: &Self) {
-        match (&mut *self, other) {
-            (Reach::Mariadb(own), Reach::Mariadb(other)) => {
-                other.iter().for_each(|gtid| own.reach(gtid));
-            }
-            (Reach::Mysql(own), Reach::Mysql(other)) => own.extend(other),
-            (_, other) => *self = other.clone(),
-        }
-    }
-
     /// One transaction alone.
     pub(super) fn of(gtid: Gtid) -> Self {
         match gtid {

@@ -1,97 +1,128 @@
-//! Transactions over several shards are whole at a moment, or not there. How far the shards were was asked within
-//! milliseconds of each other, not at once: a shard may know that a transaction is committed whose part on another one came
-//! just behind what was asked there. Then that one goes on as far as its part.
+//! Transactions over several shards are whole at a moment, or can be undone. How far the shards were was asked within
+//! milliseconds of each other, not at once: one may have what followed from something that came just behind what was asked
+//! of another. Then that one goes on to it. Causes come before what follows from them, so none goes beyond the latest of
+//! all. Pure.
 
-use super::{
-    log_file::{LogFile, behind},
-    place::Place,
-    reach::{Gtid, Reach},
-    record::Reached,
-};
-use crate::operations::{OperationError, servers::Server};
-use shardline_binlog::{
-    Body, Decoder, Row, Value,
-    control::Checksum,
-    find::{Finder, Mark},
-    transaction::Limits,
-};
+use super::reach::Gtid;
 use shardline_model::id::ShardId;
-use shardline_proxy::txn::sql::participants_of;
+use shardline_proxy::txn::xid::Xid;
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
-/// A part that was not there is not later in the log than so many seconds.
-const LATE_S: u32 = 5;
-const LIMITS: Limits = Limits { rows_max: 1_000, bytes_max: 1 << 30 };
-
-/// A committed transaction's name, and the shards that have a part beside the one that says so.
-pub(super) type Committed = (Vec<u8>, Vec<ShardId>);
-
-/// What a shard knows to be committed on others too.
-pub(super) async fn committed(server: &mut Server) -> Result<Vec<Committed>, OperationError> {
-    let known = "SELECT 1 FROM information_schema.tables WHERE table_schema = '_shardline' AND table_name = 'gtx'";
-    if server.rows(known).await?.is_empty() {
-        return Ok(Vec::new());
-    }
-    let rows = server.rows("SELECT xid, participants FROM _shardline.gtx WHERE state = 1").await?;
-    let row = |row: Vec<Option<Vec<u8>>>| {
-        let mut values = row.into_iter().flatten();
-        Some((values.next()?, participants_of(&values.next()?)?))
-    };
-    Ok(rows.into_iter().filter_map(row).collect())
+/// What one shard has, and others may stand on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Fact {
+    /// A transaction's branch on a shard.
+    Branch(Xid, ShardId),
+    /// That a transaction is committed.
+    Commit(Xid),
 }
 
-/// How far a shard has to go on for its parts of these transactions; None when it has them all, or had and forgot them.
-/// It blocks its thread.
-pub(super) fn missing(
-    place: &Place,
-    shard: ShardId,
-    reached: &Reached,
-    wanted: &[Vec<u8>],
-) -> Result<Option<Reach>, OperationError> {
-    let is_it = |row: &Row| {
-        let Some(Some(Value::Bytes(name))) = row.first() else { return false };
-        // Zeros at the end are not logged.
-        wanted.iter().any(|wanted| {
-            wanted.strip_prefix(&name[..]).is_some_and(|rest| rest.iter().all(|byte| *byte == 0))
-        })
+/// A local transaction of a log.
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    pub(super) gtid: Gtid,
+    pub(super) makes: Option<Fact>,
+    /// A commit needs its branches. What changes rows of a branch needs its commit, if there is one: nobody can undo the
+    /// branch afterwards.
+    pub(super) needs: Vec<Fact>,
+}
+
+/// A shard's log around a moment.
+#[derive(Debug, Default)]
+pub(super) struct Trail {
+    /// The last steps up to the moment that make or need something.
+    pub(super) before: VecDeque<Step>,
+    /// All of the next ones.
+    pub(super) behind: Vec<Step>,
+    /// Commits that the shard had not forgotten at the moment.
+    pub(super) remembered: HashSet<Xid>,
+    /// Whether the log ends with them, and another server's goes on.
+    pub(super) breaks_off: bool,
+}
+
+/// How many steps behind the moment each shard has to take; None when a branch that is needed may be lost with a server.
+pub(super) fn steps_on(trails: &BTreeMap<ShardId, Trail>) -> Option<BTreeMap<ShardId, usize>> {
+    let mut made: HashMap<Fact, (ShardId, usize)> = HashMap::new();
+    for (shard, trail) in trails {
+        let counted = trail.before.iter().map(|step| (step, 0)).chain(trail.behind.iter().zip(1..));
+        made.extend(counted.filter_map(|(step, count)| Some((step.makes?, (*shard, count)))));
+    }
+    // Of an old commit, the branch may be further back than a trail goes.
+    let is_recent = |xid: Xid| {
+        let commit = made.get(&Fact::Commit(xid));
+        commit.is_some_and(|(anchor, count)| *count > 0 || trails[anchor].remembered.contains(&xid))
     };
-    let mark = Mark { database: "_shardline", table: "branch", is_it: &is_it };
-    let (mut is_behind, mut since, mut found) = (false, None, None::<Reach>);
-    // What comes behind the moment, up to where the log is read.
-    let mut at = Reach::default();
-    for path in behind(place.logs(shard, reached.run), &reached.gtid)? {
-        let Some(mut file) = LogFile::open(&path)? else { continue };
-        let mut decoder = Decoder::new(Checksum::Crc32);
-        let nothing = |_: &shardline_binlog::TableMap| false;
-        let mut finder = Finder::new(mark, &nothing, LIMITS);
-        while let Some(event) = file.next()? {
-            if let Some(gtid) = Gtid::of_event(&event) {
-                is_behind = !reached.gtid.has(&Reach::of(gtid.clone()));
-                if is_behind {
-                    at.reach(gtid);
+    let breaks_off = |shard| trails.get(shard).is_some_and(|trail| trail.breaks_off);
+    let mut taken: BTreeMap<ShardId, usize> = BTreeMap::new();
+    let mut open: Vec<&Step> = trails.values().flat_map(|trail| &trail.before).collect();
+    while let Some(step) = open.pop() {
+        for fact in &step.needs {
+            match (made.get(fact), fact) {
+                (Some(&(shard, count)), _) if count > taken.get(&shard).copied().unwrap_or(0) => {
+                    let from = taken.insert(shard, count).unwrap_or(0);
+                    open.extend(&trails[&shard].behind[from..count]);
                 }
-            }
-            let event = decoder.decode(event);
-            if let Ok(event) = &event
-                && is_behind
-                && !matches!(event.body, Body::Format(_) | Body::Rotate(_))
-            {
-                let first = *since.get_or_insert(event.header.timestamp);
-                if event.header.timestamp > first.saturating_add(LATE_S) {
-                    return Ok(found);
-                }
-            }
-            let unreadable = |error: shardline_binlog::transaction::CollectError| {
-                OperationError::failed("log", format!("{}: {error}", path.display()))
-            };
-            if finder.push(event).map_err(unreadable)?.is_some() && is_behind {
-                found = Some(at.clone());
+                (None, Fact::Branch(xid, on)) if breaks_off(on) && is_recent(*xid) => return None,
+                _ => {}
             }
         }
     }
-    if found.is_none() && place.runs(shard)?.iter().any(|run| run.number > reached.run) {
-        let message = "the moment is too close to a failover to tell which transactions were whole";
-        return Err(OperationError::precondition("failover", message)
-            .hint("take one that is ten seconds earlier, or later"));
+    Some(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardline_binlog::gtid::MariadbGtid;
+    use shardline_model::id::Incarnation;
+
+    fn xid(counter: u64) -> Xid {
+        Xid { incarnation: Incarnation(1), counter }
     }
-    Ok(found)
+
+    /// Of two shards: `b1` is a branch of transaction 1, `c1` its commit, `w1` writes on its branch; `|` is the moment.
+    fn trails(logs: [&str; 2]) -> BTreeMap<ShardId, Trail> {
+        let trail = |(own, log): (u32, &str)| {
+            let step = |word: &str| {
+                let xid = xid(word[1..].parse().expect("a number"));
+                let (makes, needs) = match &word[..1] {
+                    "b" => (Some(Fact::Branch(xid, ShardId(own))), vec![]),
+                    "c" => (Some(Fact::Commit(xid)), vec![Fact::Branch(xid, ShardId(1 - own))]),
+                    _ => (None, vec![Fact::Commit(xid)]),
+                };
+                let gtid = Gtid::Mariadb(MariadbGtid { domain: 0, server: 1, sequence: 1 });
+                Step { gtid, makes, needs }
+            };
+            let (before, behind) = log.split_once('|').expect("a moment");
+            let before = before.split_whitespace().map(step).collect();
+            let behind = behind.split_whitespace().map(step).collect();
+            (ShardId(own), Trail { before, behind, ..Trail::default() })
+        };
+        (0..).zip(logs).map(trail).collect()
+    }
+
+    #[test]
+    fn shards_go_on_to_causes_and_no_further() {
+        let cases = [
+            (["b1 |", "| c1"], [0, 0]),
+            (["| b1 b2", "c1 | c2"], [1, 0]),
+            (["b1 w1 b2 |", "| c1 c2"], [0, 1]),
+            (["b1 w1 |", "| b2"], [0, 0]),
+            (["b1 w1 | b2 b3", "| c2 c1 c3"], [1, 2]),
+        ];
+        for (logs, expected) in cases {
+            let taken = steps_on(&trails(logs)).expect("whole");
+            let taken = [0, 1].map(|shard| taken.get(&ShardId(shard)).copied().unwrap_or(0));
+            assert_eq!(taken, expected, "{logs:?}");
+        }
+    }
+
+    #[test]
+    fn a_branch_may_be_lost_with_its_server() {
+        let mut trails = trails(["|", "c1 |"]);
+        trails.entry(ShardId(0)).or_default().breaks_off = true;
+        assert!(steps_on(&trails).is_some(), "an old one");
+        trails.entry(ShardId(1)).or_default().remembered.insert(xid(1));
+        assert!(steps_on(&trails).is_none());
+    }
 }

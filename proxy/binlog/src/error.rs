@@ -77,3 +77,20 @@ pub enum DecodeError {
         kind: u8,
     },
 }
+
+impl DecodeError {
+    /// Whether the bytes are not what a server writes. Otherwise the event is only of a kind that is not read.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Unsupported { .. }
+            | Self::UnknownEvent { .. }
+            | Self::Incident { .. }
+            | Self::UnsupportedColumn { .. }
+            | Self::UnknownTable { .. } => false,
+            Self::Truncated { .. }
+            | Self::Invalid { .. }
+            | Self::TooLarge { .. }
+            | Self::Checksum { .. } => true,
+        }
+    }
+}

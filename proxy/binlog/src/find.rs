@@ -140,18 +140,7 @@ impl<'a> Finder<'a> {
     }
 
     fn unreadable(&mut self, error: DecodeError) -> Result<Option<Transaction>, CollectError> {
-        let of_others = match &error {
-            DecodeError::Unsupported { .. }
-            | DecodeError::UnknownEvent { .. }
-            | DecodeError::Incident { .. }
-            | DecodeError::UnsupportedColumn { .. }
-            | DecodeError::UnknownTable { .. } => true,
-            DecodeError::Truncated { .. }
-            | DecodeError::Invalid { .. }
-            | DecodeError::TooLarge { .. }
-            | DecodeError::Checksum { .. } => false,
-        };
-        if !of_others {
+        if error.is_damage() {
             return Err(error.into());
         }
         if let Some(open) = &mut self.open {

@@ -50,13 +50,8 @@ impl Control {
         if let Some((_, error)) = answer.failed {
             return Err(ControlError::Refused(error));
         }
-        Ok(match reading(&answer.last_rows()) {
-            Some(Reading::Row(decision)) => AbortAnswer::Found(decision),
-            Some(Reading::Absent { below }) if names.xid.counter < below => AbortAnswer::Forgotten,
-            // A duplicate of a row that is gone by now: it was rolled back, or it is forgotten
-            // and the watermark shows it a moment later.
-            Some(Reading::Absent { .. }) | None => AbortAnswer::Unreachable,
-        })
+        let read = reading(&answer.last_rows());
+        Ok(read.map_or(AbortAnswer::Unreachable, |read| AbortAnswer::of_duplicate(names.xid, read)))
     }
 
     /// Kills the connection that holds a decision uncommitted: only one of its incarnation's

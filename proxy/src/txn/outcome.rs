@@ -64,14 +64,28 @@ impl Why {
 pub enum AbortAnswer {
     /// The row is there now, durable.
     Inserted,
-    /// There was a row, and this is what it says.
+    /// It was decided, as its row or the watermark says.
     Found(Decision),
     /// Another connection holds the row uncommitted (a lock wait timeout).
     Waiting,
-    /// Refused: the transaction was decided, finished and forgotten long ago.
+    /// Refused: the transaction is finished, and its incarnation swept.
     Forgotten,
     /// No answer, for whatever reason. Trying again is always safe.
     Unreachable,
+}
+
+impl AbortAnswer {
+    /// After the row was refused as a duplicate, by what is read then.
+    pub fn of_duplicate(xid: Xid, reading: Reading) -> Self {
+        match standing(xid, reading) {
+            // Also when it is forgotten: a shard that has lost its last moments has the branch row again.
+            Standing::Committed => Self::Found(Decision::Committed),
+            Standing::Aborted => Self::Found(Decision::Aborted),
+            Standing::Finished => Self::Forgotten,
+            // The row is gone by now: it was rolled back, or the watermark shows it a moment later.
+            Standing::Undecided => Self::Unreachable,
+        }
+    }
 }
 
 /// What settling one branch of an aborted transaction came to.

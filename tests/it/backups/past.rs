@@ -49,8 +49,8 @@ async fn brought_back(cluster: &UpCluster, at: &str) -> Result<UpCluster> {
     UpCluster::start(&["--archive", &archive, "--at", at], None).await
 }
 
-/// Writes into the archive that the second shard was a few transactions less far at each point.
-fn ask_earlier(cluster: &UpCluster) -> Result<()> {
+/// Writes into the archive that a shard was elsewhere at each point, by the number of its last transaction.
+fn asked_at(cluster: &UpCluster, shard: &str, instead: impl Fn(u64) -> u64) -> Result<()> {
     let folder = cluster.dir().join("backups/archive");
     let mut changed = 0;
     for entry in fs::read_dir(&folder)? {
@@ -61,10 +61,10 @@ fn ask_earlier(cluster: &UpCluster) -> Result<()> {
         let mut lines = Vec::new();
         for line in fs::read_to_string(&path)?.lines() {
             let mut point: serde_json::Value = serde_json::from_str(line)?;
-            let gtid = point["shards"]["2"]["gtid"].as_str().context("a position")?.to_owned();
+            let gtid = point["shards"][shard]["gtid"].as_str().context("a position")?.to_owned();
             let (server, sequence) = gtid.rsplit_once('-').context("a number")?;
-            let earlier = sequence.parse::<u64>()?.saturating_sub(3);
-            point["shards"]["2"]["gtid"] = format!("{server}-{earlier}").into();
+            let earlier = instead(sequence.parse()?);
+            point["shards"][shard]["gtid"] = format!("{server}-{earlier}").into();
             lines.push(point.to_string());
             changed += 1;
         }
@@ -127,7 +127,7 @@ async fn a_cluster_comes_back_as_it_was_at_a_second() -> Result<()> {
     }
 
     // A shard that was asked a moment too early goes on to what the other one knows to be committed.
-    ask_earlier(&source)?;
+    asked_at(&source, "2", |last| last.saturating_sub(3))?;
     let back = brought_back(&source, &late).await?;
     let sum = sql::value(&mut back.connect().await?, "SELECT SUM(v) FROM bank.account").await?;
     ensure!(sum == total, "the accounts have {sum}, not {total}");
@@ -144,6 +144,48 @@ async fn a_cluster_comes_back_as_it_was_at_a_second() -> Result<()> {
     let said = ends_with(&source, 5, &["backup", "create", "--at", "2001-01-01 00:00:00"]).await?;
     ensure!(said.contains("it has 20"), "{said}");
     ends_with(&source, 3, &["backup", "create", "--at", "yesterday"]).await?;
+    Ok(())
+}
+
+/// The numbers of the last transactions of two shards, when nothing is left there of those over both.
+async fn at_rest(cluster: &UpCluster) -> Result<[u64; 2]> {
+    let ask = async |what: &str| {
+        let of = async |shard| sql::value(&mut cluster.connect_shard(shard).await?, what).await;
+        anyhow::Ok([of("s1").await?.parse::<u64>()?, of("s2").await?.parse()?])
+    };
+    wait::until("commits are forgotten", SOON, || async {
+        ensure!(ask("SELECT COUNT(*) FROM _shardline.gtx WHERE state = 1").await? == [0, 0]);
+        Ok(())
+    })
+    .await?;
+    ask("SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await
+}
+
+/// One shard was asked before a transaction, the other one when it had forgotten all about it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_was_forgotten_meanwhile_is_whole() -> Result<()> {
+    let mut source = UpCluster::start(&["--shards", "2"], None).await?;
+    let mut client = source.connect().await?;
+    accounts::make(&mut client, 20).await?;
+    json(&source, &["backup", "archive", "set"]).await?;
+    let begun = now(&mut client).await?;
+    archived(&source, &mut client, &begun).await?;
+    let before = at_rest(&source).await?;
+    client.query_drop("UPDATE bank.account SET v = v + 1").await?;
+    let after = at_rest(&source).await?;
+    let moment = now(&mut client).await?;
+    archived(&source, &mut client, &moment).await?;
+    drop(client);
+    source.stop().await?;
+    // One of them has the branch, and one the decision.
+    for asked in [[before[0], after[1]], [after[0], before[1]]] {
+        asked_at(&source, "1", |_| asked[0])?;
+        asked_at(&source, "2", |_| asked[1])?;
+        let back = brought_back(&source, &moment).await?;
+        let all = "SELECT GROUP_CONCAT(DISTINCT v) FROM bank.account";
+        let all = sql::value(&mut back.connect().await?, all).await?;
+        ensure!(all == (BALANCE + 1).to_string(), "{asked:?}: the accounts have {all}");
+    }
     Ok(())
 }
 

@@ -39,8 +39,12 @@ async fn abandoned(mut bench: Bench) -> Result<()> {
     bench.writer.query_drop("BEGIN").await?;
     bench.writer.query_drop(sql::decide(names(2), None).sql()).await?;
     nothing_left(&bench).await?;
+    // The anchor has forgotten this one, and the branch's shard has lost its own forgetting.
+    bench.writer.query_drop(sql::forget_decisions(INCARNATION, &[xid(3)], 4).sql()).await?;
+    bench.branch(3, &["INSERT INTO d.t VALUES (4, 4)"]).await?;
+    nothing_left(&bench).await?;
     let mut expected = before.clone();
-    expected.push(vec!["3".into(), "3".into()]);
+    expected.extend(["3", "4"].map(|id| vec![id.into(), id.into()]));
     ensure!(bench.rows("d.t").await? == expected);
     let states = "SELECT GROUP_CONCAT(state ORDER BY xid) FROM _shardline.gtx";
     ensure!(run::value(&mut bench.writer, states).await? == "2,1");
