@@ -25,6 +25,7 @@ pub struct Metrics {
     /// Reads, or parts of them, that replicas answer.
     pub replica_reads: Counter,
     repeats: Counter,
+    unmerged: Counter,
     held: Counter,
     single: Counter,
     scatter: Counter,
@@ -49,6 +50,7 @@ impl Default for Metrics {
             held_seconds: histogram!("shardline_proxy_held_seconds"),
             replica_reads: counter!("shardline_proxy_replica_reads_total"),
             repeats: counter!("shardline_proxy_repeated_statements_total"),
+            unmerged: counter!("shardline_proxy_merges_given_up_total"),
             held: counter!("shardline_proxy_held_statements_total"),
             single: statements("single"),
             scatter: statements("scatter"),
@@ -85,6 +87,11 @@ impl Metrics {
     /// Counts a statement that is run again, since another transaction was in its way.
     pub fn repeated(&self) {
         self.repeats.increment(1);
+    }
+
+    /// Counts a query that was read a second time, since its merge was given up.
+    pub fn unmerged(&self) {
+        self.unmerged.increment(1);
     }
 
     /// Counts a command.

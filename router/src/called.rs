@@ -3,7 +3,7 @@
 
 use crate::{
     bind::find_table,
-    expand,
+    expand::{self, hidden},
     lexer::{SqlMode, TokenKind},
     parse::Pieces,
     places,
@@ -13,9 +13,9 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     function::Uses,
-    id::ShardId,
+    id::{ShardId, TableId},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, mem::take, sync::Arc};
 
 /// That of one statement; nothing for nearly all.
 #[derive(Debug, Default)]
@@ -29,6 +29,23 @@ pub(crate) struct Called {
     /// The sequences that it takes numbers from.
     pub(crate) sequences: Vec<Arc<Table>>,
     pub(crate) locks_names: bool,
+    /// The views that the statement names itself are among [`Self::views`].
+    pub(crate) has_own_views: bool,
+    reaches_hidden: bool,
+    seen: BTreeSet<TableId>,
+}
+
+/// A database, and a name in it.
+type Name = (String, String);
+
+/// What is still to be followed.
+enum Step<'c> {
+    /// Names, and where their tables are looked for.
+    Uses(Uses, &'c Catalog),
+    Call(Name),
+    Table(Arc<Table>),
+    /// One whose tables and views are followed.
+    View(TableName, String),
 }
 
 impl Called {
@@ -38,47 +55,91 @@ impl Called {
         catalog: &Catalog,
         database: Option<&str>,
     ) -> Option<Box<Self>> {
-        if !catalog.has_functions() && !functions::are_any(pieces) {
+        let minds_views = (catalog.under.is_some() || !pieces.mode.utf8)
+            && (pieces.is(0, TokenKind::LeftParen)
+                || pieces.is_any_word(0, &["SELECT", "WITH", "TABLE", "VALUES"]));
+        if !catalog.has_functions() && !functions::are_any(pieces) && !minds_views {
             return None;
         }
         let sequences = sequence::calls(pieces).filter(sequence::Call::changes);
-        let called = Self {
+        let mut called = Self {
             sequences: sequences
                 .filter_map(|call| call.sequence(pieces, catalog, database))
                 .collect(),
             locks_names: named_lock::call(pieces).is_some(),
             ..reached(calls(pieces, database), catalog)
         };
-        let is_any =
-            called.needs_one_server() || !called.uses.tables.is_empty() || called.uses.is_volatile;
+        if minds_views {
+            called.add_views(pieces, catalog, database);
+        }
+        let is_any = called.has_own_views
+            || called.needs_one_server()
+            || !called.uses.tables.is_empty()
+            || called.uses.is_volatile;
         is_any.then(|| Box::new(called))
     }
 
+    /// Adds the views of a query, where one of them cannot be written out in it: a temporary table hides what it reads, or
+    /// the session's character set cannot say its names.
+    fn add_views(&mut self, pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) {
+        let names = places::tables(pieces);
+        let names = names.iter().filter_map(|name| places::named(pieces, name, database));
+        let is_view =
+            |name: &Name| find_table(catalog, &name.0, &name.1).is_some_and(|one| one.is_view());
+        let views = Uses { tables: names.filter(is_view).collect(), ..Uses::default() };
+        let alone = reached(views.clone(), catalog);
+        let is_foreign = !pieces.mode.utf8 && alone.views.iter().any(|view| !view.1.is_ascii());
+        if alone.reaches_hidden || is_foreign {
+            // Who may read a view needs no right on its tables.
+            let of_functions = self.uses.tables.clone();
+            self.follow(views, catalog);
+            (self.uses.tables, self.has_own_views) = (of_functions, true);
+        }
+    }
+
     /// Adds what is used, and what that uses.
-    fn follow(&mut self, mut used: Uses, catalog: &Catalog) {
-        let (calls, tables) = (std::mem::take(&mut used.calls), std::mem::take(&mut used.tables));
-        self.uses.extend(used);
-        for call in calls {
-            if self.uses.calls.insert(call.clone())
-                && let Some(inner) = catalog.function(&call.0, &call.1)
-            {
-                self.follow(inner, catalog);
+    fn follow(&mut self, used: Uses, catalog: &Catalog) {
+        let mut open = vec![Step::Uses(used, catalog)];
+        while let Some(step) = open.pop() {
+            match step {
+                Step::Uses(mut used, within) => {
+                    open.extend(take(&mut used.calls).into_iter().map(Step::Call));
+                    let tables = used.tables.iter();
+                    let tables = tables.filter_map(|name| find_table(within, &name.0, &name.1));
+                    open.extend(tables.map(Step::Table));
+                    self.uses.extend(used);
+                }
+                Step::Call(name) if self.uses.calls.insert(name.clone()) => {
+                    let inner = catalog.function(&name.0, &name.1);
+                    open.extend(inner.map(|inner| Step::Uses(inner, catalog)));
+                }
+                Step::Table(table) if self.seen.insert(table.id) => {
+                    self.enter(table, catalog, &mut open)
+                }
+                Step::View(name, select) => self.views.push((name, select)),
+                Step::Call(_) | Step::Table(_) => {}
             }
         }
-        for (database, name) in tables {
-            let is_new = self.uses.tables.insert((database.clone(), name.clone()));
-            let Some(table) = find_table(catalog, &database, &name).filter(|_| is_new) else {
-                continue;
-            };
-            let Some(select) = table.view.as_deref().map(expand::select) else {
-                self.tables.push(table);
-                continue;
-            };
-            // Otherwise `home` refuses it.
-            if let Ok(pieces) = Pieces::of(select.as_bytes(), SqlMode::default()) {
-                self.follow(uses(&pieces, &database), catalog);
-            }
-            self.views.push((TableName { database, table: name }, select));
+    }
+
+    fn enter<'c>(&mut self, table: Arc<Table>, catalog: &'c Catalog, open: &mut Vec<Step<'c>>) {
+        let other = hidden::other_name(&table, catalog);
+        self.reaches_hidden |= other.is_some();
+        let Some(select) = table.view.as_deref().map(expand::select) else {
+            return self.tables.push(table);
+        };
+        let own = || TableName { database: table.database.clone(), table: table.name.clone() };
+        let name = other.unwrap_or_else(own);
+        match Pieces::of(select.as_bytes(), SqlMode::default()) {
+            Ok(pieces) => open.extend([
+                Step::View(name, hidden::with_other_names(&pieces, catalog)),
+                Step::Uses(
+                    uses(&pieces, &table.database),
+                    catalog.under.as_deref().unwrap_or(catalog),
+                ),
+            ]),
+            // `home` refuses it.
+            Err(_) => open.push(Step::View(name, select.clone())),
         }
     }
 
@@ -106,7 +167,7 @@ impl Called {
     /// None can.
     pub(crate) fn home(&self, catalog: &Catalog) -> Result<Option<ShardId>, Refusal> {
         for (_, select) in &self.views {
-            expand::refuse_hidden(&Pieces::of(select.as_bytes(), SqlMode::default())?, catalog)?;
+            Pieces::of(select.as_bytes(), SqlMode::default())?;
         }
         let homes = self.sequences.iter().filter_map(|sequence| match sequence.kind {
             TableKind::Single { shard } => Some(shard),
@@ -117,7 +178,7 @@ impl Called {
         if homes.len() > 1 {
             return Err(Refusal::not_supported(
                 "the statement's sequences and named locks are on different shards",
-                "use them in statements of their own",
+                "make the sequences anew: new ones are on the shard of the locks",
             ));
         }
         Ok(homes.first().copied())
@@ -125,19 +186,19 @@ impl Called {
 }
 
 /// Every name in front of a parenthesis, behind its database.
-fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> BTreeSet<(String, String)> {
+fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> Uses {
     let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
     let names = opens.filter_map(|end| {
         let length = if end >= 3 && pieces.is(end - 2, TokenKind::Dot) { 3 } else { 1 };
         places::named(pieces, &(end - length..end), database)
     });
-    names.collect()
+    Uses { calls: names.collect(), ..Uses::default() }
 }
 
-/// What these functions use, and all that they call; and the views among that, each behind those that it needs.
-fn reached(calls: BTreeSet<(String, String)>, catalog: &Catalog) -> Called {
+/// All that is reached from there; and the views among that, each behind those that it needs.
+fn reached(used: Uses, catalog: &Catalog) -> Called {
     let mut all = Called::default();
-    all.follow(Uses { calls, ..Uses::default() }, catalog);
+    all.follow(used, catalog);
     all
 }
 
@@ -150,7 +211,7 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> Uses {
         if tables.is_empty() { Needed::default() } else { Needed::of(pieces) };
     Uses {
         tables,
-        calls: calls(pieces, Some(database)),
+        calls: calls(pieces, Some(database)).calls,
         columns: names,
         all_columns: all,
         is_volatile: functions::volatile(pieces).is_some(),

@@ -112,8 +112,11 @@ fn kind(
     if cursor.accept("CREATE SEQUENCE") {
         let if_not_exists = cursor.accept("IF NOT EXISTS");
         let table = cursor.table(database)?;
-        // Its numbers are on one shard, whatever rules say of tables.
-        let sharding = Some(ShardingClause::Single { shard: None });
+        // All are where the named locks are, whatever rules say of tables: one statement may use any of them.
+        let home = crate::planner::named_lock::home(catalog)
+            .filter(|home| !catalog.apart.contains_key(home));
+        let shard = home.and_then(|home| Some(catalog.shards.get(&home)?.name.clone()));
+        let sharding = Some(ShardingClause::Single { shard });
         return Ok(DdlKind::CreateTable {
             table,
             if_not_exists,

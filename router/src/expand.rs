@@ -6,6 +6,7 @@
 
 mod change;
 mod definition;
+pub(crate) mod hidden;
 mod merge;
 mod references;
 #[cfg(test)]
@@ -73,7 +74,7 @@ fn written_out(
 ) -> Result<Option<Vec<u8>>, Refusal> {
     let pieces = Pieces::of(sql, reading.mode)?;
     if depth > 0 {
-        refuse_hidden(&pieces, reading.catalog)?;
+        hidden::refuse(&pieces, reading.catalog)?;
         refuse_invalid(&pieces, reading.catalog)?;
     }
     let parsed = match (0..pieces.len()).find_map(|index| parse::json_table(&pieces, index)) {
@@ -146,24 +147,6 @@ fn views_named<'c>(
         let (database, name) = (pieces.identifier(index)?, pieces.identifier(index + 2)?);
         catalog.table(&database, &name).filter(|table| table.is_view())
     })
-}
-
-/// Refuses a definition that names a table which a session's own one of that name hides: written out it would read the
-/// session's, and a view never does.
-pub(crate) fn refuse_hidden(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
-    let Some(under) = &catalog.under else { return Ok(()) };
-    let hidden = |index: usize| {
-        let (database, name) = (pieces.identifier(index)?, pieces.identifier(index + 2)?);
-        let (seen, meant) = (catalog.table(&database, &name)?, under.table(&database, &name)?);
-        (!Arc::ptr_eq(seen, meant)).then_some((database, name))
-    };
-    match (0..pieces.len()).find_map(hidden) {
-        Some((database, name)) => Err(Refusal::not_supported(
-            format!("a view reads '{database}.{name}', behind a temporary table of that name"),
-            "give the temporary table another name",
-        )),
-        None => Ok(()),
-    }
 }
 
 /// Refuses a definition whose tables or columns are gone: a server then has an error about the view.

@@ -285,7 +285,9 @@ fn traits(f: &mut Formatter<'_>, traits: Traits) -> fmt::Result {
 fn insert_id(f: &mut Formatter<'_>, id: InsertId) -> fmt::Result {
     match id {
         InsertId::None => Ok(()),
-        InsertId::FromServer => write!(f, "\n  insert id: the server's"),
+        InsertId::FromServer | InsertId::IfGenerated { .. } => {
+            write!(f, "\n  insert id: the server's")
+        }
         InsertId::Generated(first) => write!(f, "\n  insert id: generated from {first}"),
         InsertId::Offered { first, .. } => {
             write!(f, "\n  insert id: that of the first new row, from {first}")

@@ -191,6 +191,13 @@ pub enum InsertId {
     None,
     /// The server's own AUTO_INCREMENT (a single table): take it from its OK packet.
     FromServer,
+    /// The same, but LAST_INSERT_ID() stays where the server has generated none and tells another one.
+    IfGenerated {
+        /// That of the last row; 0 where it names none, or not as a value.
+        named: u64,
+        /// The one row may update another one, whose id is told then.
+        may_update: bool,
+    },
     /// The cluster's sequence; the first value given out by this statement.
     Generated(u64),
     /// The same where a row may meet one that is there, and not take its value.

@@ -66,12 +66,17 @@ pub(crate) fn plan(
     let calls = session_call::all(&pieces, catalog, view.database);
     functions::check(&pieces)?;
     search::check(&context)?;
-    if let Some(called) = context.called() {
+    let called = context.called();
+    if let Some(called) = &called {
         called.home(catalog)?;
     }
     let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));
     let form = match of_locks.transpose()?.flatten() {
         Some(form) => form,
+        None if called.is_some_and(|called| called.has_own_views) => untold::plan(
+            &context,
+            &NotUnderstood { reason: "a view cannot be written out".into() },
+        )?,
         None => context.form()?,
     };
     let holds = Holds::of(&context, &form);
@@ -107,6 +112,7 @@ impl Context<'_> {
                 target: Target::Any,
                 traits,
                 insert_id: InsertId::None,
+                named_id: None,
                 touching: Touching::default(),
             }));
         }

@@ -172,8 +172,9 @@ impl<'a> Expansion<'a> {
     pub fn expanded<'t>(&self, texts: impl Iterator<Item = &'t [u8]>) -> Vec<u8> {
         let parts = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
         let words: BTreeSet<_> = texts.flat_map(|text| text.split(parts)).collect();
-        let words =
-            utf8_literal(words.into_iter().flat_map(|word| b" ".iter().chain(word)).copied());
+        let words = utf8_literal(
+            words.into_iter().flat_map(|word| b" ".iter().chain(word)).copied().collect::<Vec<_>>(),
+        );
         let more = format!("USING utf8mb4), {words})").into_bytes();
         naming::replaced(
             self.sql,

@@ -175,8 +175,11 @@ pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut 
 }
 
 /// UTF-8 as a string that reads alike in every session.
-pub(crate) fn utf8_literal(text: impl Iterator<Item = u8>) -> String {
-    format!("_utf8mb4 x'{}'", text.map(|byte| format!("{byte:02x}")).collect::<String>())
+pub fn utf8_literal(text: impl AsRef<[u8]>) -> String {
+    format!(
+        "_utf8mb4 x'{}'",
+        text.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
+    )
 }
 
 /// Appends a quoted string.

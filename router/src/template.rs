@@ -3,6 +3,7 @@
 //! integer key allocates nothing.
 
 use crate::{
+    conjunct::ValueRef,
     lexer::SqlMode,
     parse::Pieces,
     plan::{Affected, InsertId, Lookup, Plan, Refusal, ShardStatement, Target, Traits, Write},
@@ -122,7 +123,24 @@ pub(crate) struct Fixed {
     pub(crate) target: Target,
     pub(crate) traits: Traits,
     pub(crate) insert_id: InsertId,
+    /// What is `named` in [`InsertId::IfGenerated`].
+    pub(crate) named_id: Option<ValueRef>,
     pub(crate) touching: Touching,
+}
+
+impl Fixed {
+    fn insert_id(&self, values: &Values<'_>) -> InsertId {
+        let InsertId::IfGenerated { may_update, .. } = self.insert_id else {
+            return self.insert_id;
+        };
+        let named = match self.named_id.and_then(|value| values.get(value)) {
+            // A server tells a negative one as the same 64 bits.
+            Some(Literal::Integer(number)) => number as u64,
+            Some(Literal::Text(text)) => text.parse().unwrap_or(0),
+            _ => 0,
+        };
+        InsertId::IfGenerated { named, may_update }
+    }
 }
 
 /// What is known of a statement before its values.
@@ -334,7 +352,9 @@ impl Template {
         let editor = Editor { template: self, input };
         match &self.form {
             Form::Whole(plan, _) => Ok(plan.clone()),
-            Form::Fixed(fixed) => editor.plan_single(fixed.target, fixed.traits, fixed.insert_id),
+            Form::Fixed(fixed) => {
+                editor.plan_single(fixed.target, fixed.traits, fixed.insert_id(&values))
+            }
             Form::Read(form) => self.bind_read(form, input, values, &editor),
             Form::Modify(form) => self.bind_modify(form, input, values, &editor),
             Form::Insert(form) => self.bind_insert(form, input, &values, &editor),

@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = &[
     ("groups", include_str!("cases/groups.sql")),
     ("aggregates", include_str!("cases/aggregates.sql")),
     ("rewritten", include_str!("cases/rewritten.sql")),
+    ("hidden", include_str!("cases/hidden.sql")),
     ("settings", include_str!("cases/settings.sql")),
     ("defaults", include_str!("cases/defaults.sql")),
     ("mysql", include_str!("cases/mysql.sql")),

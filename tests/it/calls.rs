@@ -1,7 +1,7 @@
 //! What calls reach, where one server has nothing to compare with: other proxies, rights, and what is refused.
 
 use anyhow::{Result, ensure};
-use mysql_async::{Conn, OptsBuilder};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, sql, up::client_options};
 
 const REFUSED: u16 = 1235;
@@ -54,6 +54,16 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
     sql::run(&mut here, &["CREATE SEQUENCE q", "DO NEXTVAL(q)"]).await?;
     ensure!(sql::value(&mut next, "SELECT NEXTVAL(d.q)").await? == "2");
     ensure!(sql::value(&mut here, "SELECT LASTVAL(q)").await? == "1");
+    // A database at home on another shard.
+    sql::run(&mut here, &["CREATE DATABASE far", "CREATE SEQUENCE far.q START 10"]).await?;
+    let all = "SELECT NEXTVAL(q) + NEXTVAL(far.q) + GET_LOCK('q', 0) FROM t WHERE k = 7";
+    ensure!(sql::value(&mut here, all).await? == "14");
+    let made = "CREATE TABLE far.t (k INT PRIMARY KEY, v INT) SHARD BY HASH (k)";
+    sql::run(&mut here, &[made]).await?;
+    for v in [1, 2] {
+        here.exec_drop("INSERT INTO far.t VALUES (NEXTVAL(far.q), ?)", (v,)).await?;
+    }
+    ensure!(sql::value(&mut here, "SELECT v FROM far.t WHERE k = 12").await? == "2");
     what_would_see_one_shard_is_refused(&mut here).await
 }
 

@@ -67,7 +67,9 @@ impl SingleRun<'_> {
             InsertId::Generated(_) | InsertId::Offered { .. } | InsertId::Explicit { .. } => {
                 EndPacket::Hold
             }
-            InsertId::None | InsertId::FromServer => EndPacket::Forward,
+            InsertId::None | InsertId::FromServer | InsertId::IfGenerated { .. } => {
+                EndPacket::Forward
+            }
         }
     }
 }
@@ -447,6 +449,12 @@ impl Session {
                 if ![0, shown].contains(&end.last_insert_id) =>
             {
                 self.values.last_insert_id = end.last_insert_id;
+            }
+            InsertId::IfGenerated { named, may_update } => {
+                let has_updated = may_update && end.affected_rows != 1;
+                if !has_updated && ![0, named].contains(&end.last_insert_id) {
+                    self.values.last_insert_id = end.last_insert_id;
+                }
             }
             // LAST_INSERT_ID(expr) of an UPDATE comes in the OK packet too.
             InsertId::FromServer | InsertId::None if end.last_insert_id > 0 => {

@@ -376,7 +376,7 @@ impl Session {
         };
         let last_insert_id = match insert_id {
             InsertId::None => 0,
-            InsertId::FromServer | InsertId::Offered { .. } => {
+            InsertId::FromServer | InsertId::IfGenerated { .. } | InsertId::Offered { .. } => {
                 packets().map(|ok| ok.last_insert_id).find(|id| *id > 0).unwrap_or(0)
             }
             InsertId::Generated(id) if affected_rows > 0 => id,

@@ -6,12 +6,7 @@ use crate::{
     backend::{ConnClass, TextLimits, TextResult, Wanted},
     distributed::control::{Control, ControlConnection, ControlError},
     error::SqlError,
-    session::{
-        diagnostics::WARNINGS_SQL,
-        failure::BackendFailure,
-        schema::{quoted, text},
-        shared::Shared,
-    },
+    session::{diagnostics::WARNINGS_SQL, failure::BackendFailure, schema::quoted, shared::Shared},
     state::SessionState,
 };
 use shardline_model::{
@@ -20,6 +15,7 @@ use shardline_model::{
     id::{ShardId, TableId},
     schema::{SchemaChange, SchemaObject, SchemaWork},
 };
+use shardline_router::utf8_literal;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a server waits for transactions on a table before it says that it cannot lock it. Servers count in seconds.
@@ -140,8 +136,8 @@ async fn lock_those_there(
     for (database, table) in tables {
         let sql = format!(
             "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-            text(database),
-            text(table)
+            utf8_literal(database),
+            utf8_literal(table)
         );
         if first_text(&connection.query(&sql).await?, 0).is_some_and(|count| count != "0") {
             there.push(write_lock((database, table)));
@@ -170,7 +166,7 @@ async fn look(
                 let sql = format!(
                     "SELECT default_collation_name FROM information_schema.schemata \
                      WHERE schema_name = {}",
-                    text(name)
+                    utf8_literal(name)
                 );
                 first_text(&connection.query(&sql).await?, 0)
             }

@@ -25,6 +25,7 @@ use shardline_model::{
 };
 use shardline_router::{
     lexer::Lexer,
+    numbers::Numbers,
     plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
     refusal::{OF_SEARCH, OF_VIEW},
     router::Scratch,
@@ -141,6 +142,12 @@ impl Session {
                 return Err(SqlError::internal(text).into());
             }
         };
+        if matches!(&noted.plan, Plan::Rehearse(plan) if plan.compute.stays_home)
+            && let Some(numbers) = Numbers::of(statement.sql, self.mode)
+        {
+            drop((noted, catalog));
+            return Box::pin(self.numbers_first(statement, numbers)).await;
+        }
         let stopped = noted.timed && self.stop_clock()?;
         let is_unlimited = matches!(
             noted.plan,

@@ -64,6 +64,7 @@ impl Session {
 
     /// A query whose merge was given up brings its rows to one server.
     async fn carry_out_unmerged(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
+        self.shared.metrics.unmerged();
         self.values.is_unmerged = true;
         let planned = self.planned(&statement, None);
         let done = self.carry_out_once(planned, statement).await;

@@ -1,4 +1,4 @@
-//! Statements that are written anew before they are planned: those with views, and searches WITH QUERY EXPANSION.
+//! Statements that are written anew before they are planned: those with views or numbers of sequences, and searches WITH QUERY EXPANSION.
 
 use super::{Session, failure::Failure, statement::Statement};
 use crate::error::SqlError;
@@ -6,6 +6,7 @@ use shardline_model::catalog::Catalog;
 use shardline_router::{
     expand::{self, Reading},
     lexer::Lexer,
+    numbers::Numbers,
     search::Expansion,
 };
 use std::{sync::Arc, time::Instant};
@@ -64,6 +65,18 @@ impl Session {
             written => written.map(|text| (text, false)),
         };
         written.map_err(|refusal| SqlError::refused(&refusal))
+    }
+
+    /// Takes an INSERT's numbers, then runs it with them.
+    pub(super) async fn numbers_first(
+        &mut self,
+        statement: Statement<'_>,
+        numbers: Numbers<'_>,
+    ) -> Result<(), Failure> {
+        let taken = self.rows(&numbers.query()).await?.rows;
+        let row = taken.first().ok_or_else(|| SqlError::internal("a sequence gave no number"))?;
+        let text = numbers.written(row.iter().map(|number| number.as_deref().unwrap_or(b"NULL")));
+        self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
     }
 
     /// Asks all shards for the texts that a search finds, then runs the statement with their words.

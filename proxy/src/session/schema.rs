@@ -2,6 +2,7 @@
 //! the catalog keeps them. Pure: the queries' texts, and their rows to catalog types.
 
 use shardline_model::catalog::{Column, UniqueKey};
+use shardline_router::utf8_literal;
 
 /// One row of a text result; None is NULL.
 pub(crate) type TextRow = Vec<Option<String>>;
@@ -24,8 +25,8 @@ pub(crate) fn columns_sql(database: &str, table: &str) -> String {
          collation_name, is_nullable, CONVERT(column_default USING utf8mb4), extra \
          FROM information_schema.columns WHERE table_schema = {} AND table_name = {} \
          ORDER BY ordinal_position",
-        text(database),
-        text(table)
+        utf8_literal(database),
+        utf8_literal(table)
     )
 }
 
@@ -36,8 +37,8 @@ pub(crate) fn unique_keys_sql(database: &str, table: &str) -> String {
          FROM information_schema.statistics \
          WHERE table_schema = {} AND table_name = {} AND non_unique = 0 \
          ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index",
-        text(database),
-        text(table)
+        utf8_literal(database),
+        utf8_literal(table)
     )
 }
 
@@ -45,7 +46,7 @@ pub(crate) fn unique_keys_sql(database: &str, table: &str) -> String {
 pub(crate) fn collation_sql(database: &str) -> String {
     format!(
         "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
-        text(database)
+        utf8_literal(database)
     )
 }
 
@@ -97,18 +98,6 @@ pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<De
     Some(Definition { columns: found, unique_keys, auto_increment })
 }
 
-/// A string literal that means the same in every sql_mode and character set.
-pub(crate) fn text(value: &str) -> String {
-    use std::fmt::Write as _;
-    let mut literal = String::from("_utf8mb4 x'");
-    for byte in value.bytes() {
-        // Writing to a String cannot fail.
-        let _ = write!(literal, "{byte:02x}");
-    }
-    literal.push('\'');
-    literal
-}
-
 /// A name in backticks.
 pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
@@ -157,6 +146,6 @@ mod tests {
     #[test]
     fn names_cannot_leave_their_quotes() {
         assert_eq!(quoted("a`b"), "`a``b`");
-        assert_eq!(text("a'"), "_utf8mb4 x'6127'");
+        assert_eq!(utf8_literal("a'"), "_utf8mb4 x'6127'");
     }
 }

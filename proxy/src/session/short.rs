@@ -96,7 +96,7 @@ impl Session {
     /// Whether the server's answer has the insert id that the client is to see, and no sequence has to be waited for.
     fn is_told_by_server(&self, single: &Single) -> bool {
         match single.insert_id {
-            InsertId::None | InsertId::FromServer => true,
+            InsertId::None | InsertId::FromServer | InsertId::IfGenerated { .. } => true,
             InsertId::Generated(_) | InsertId::Offered { .. } => single.traits.inserts_one_row,
             InsertId::Explicit { high, table, .. } => {
                 single.traits.inserts_one_row && self.shared.sequences.advance_now(table, high)

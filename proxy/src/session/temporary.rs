@@ -66,6 +66,10 @@ impl Temporary {
         self.tables.iter().any(is)
     }
 
+    fn hide_any(&self, catalog: &Catalog) -> bool {
+        self.tables.iter().any(|table| catalog.table(&table.database, &table.name).is_some())
+    }
+
     /// Whether the connection is to this shard.
     pub(super) fn is_at(&self, shard: ShardId) -> bool {
         self.home == Some(shard)
@@ -148,6 +152,12 @@ impl Session {
         let catalog = self.catalog();
         match self.temporary.home_of(sql) {
             Some(_) => self.temporary.over(catalog),
+            // A view may read what they hide. Otherwise it is read on other connections.
+            None if self.temporary.hide_any(&catalog)
+                && (self.transaction.is_transactional() || !self.mode.utf8) =>
+            {
+                self.temporary.over(catalog)
+            }
             // A stored function may name one.
             None if !self.temporary.tables.is_empty()
                 && shardline_router::called::reads_tables(
@@ -161,6 +171,20 @@ impl Session {
             }
             None => catalog,
         }
+    }
+
+    /// Lets their connection see the real tables, within the same transaction: a server finds temporary ones by the
+    /// number of a thread, which replication may set.
+    pub(crate) async fn hide_temporary(&mut self) -> Result<(), Failure> {
+        let Some(home) = self.temporary.home else { return Ok(()) };
+        let other = b"SET SESSION pseudo_thread_id = @@pseudo_thread_id ^ 1073741824";
+        Box::pin(self.on_shard(home, other)).await.map(|_| ())
+    }
+
+    /// Ends that.
+    pub(crate) async fn show_temporary(&mut self) -> Result<(), Failure> {
+        // Twice is the number of before.
+        self.hide_temporary().await.inspect_err(|_| self.temporary.lose())
     }
 
     /// What the client is told when the connection to its temporary tables has broken.

@@ -1,13 +1,7 @@
 //! Triggers: every shard has them, and runs them for the rows that clients change there. The account that makes them is the
 //! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
 
-use super::{
-    Session,
-    diagnostics::Level,
-    failure::Failure,
-    schema::{quoted, text},
-    shared::Shared,
-};
+use super::{Session, diagnostics::Level, failure::Failure, schema::quoted, shared::Shared};
 use crate::{
     distributed::control::{ControlConnection, ControlError},
     error::SqlError,
@@ -21,6 +15,7 @@ use shardline_router::{
     lexer::SqlMode,
     plan::{LockedTable, TableName, TriggerStatement},
     trigger::{guarded, plain},
+    utf8_literal,
 };
 
 /// Why a table with triggers is not spread anew.
@@ -238,7 +233,7 @@ pub(super) async fn check_none(
     why: &str,
 ) -> Result<(), SqlError> {
     let one = |table: &&TableName| {
-        let (database, name) = (text(&table.database), text(&table.table));
+        let (database, name) = (utf8_literal(&table.database), utf8_literal(&table.table));
         format!("(event_object_schema = {database} AND event_object_table = {name})")
     };
     let tables: Vec<String> = tables.iter().map(one).collect();

@@ -80,6 +80,11 @@ impl Names {
         }
     }
 
+    /// The same for statements that are written in UTF-8.
+    pub(crate) fn with_utf8_client(&self) -> Self {
+        Names { client: "utf8mb4".into(), ..self.clone() }
+    }
+
     /// `character_set_client`.
     pub fn client(&self) -> &str {
         &self.client

@@ -202,7 +202,10 @@ fn a_view_reads_no_temporary_table() {
     let under = Arc::new(with_views());
     let mut over = Catalog::clone(&under);
     let bank = Arc::make_mut(over.databases.get_mut("bank").unwrap());
-    let hides = Table::clone(&bank.tables["accounts"]);
+    let hides = Table {
+        id: shardline_model::id::TableId(u64::MAX),
+        ..Table::clone(&bank.tables["accounts"])
+    };
     bank.tables.insert("accounts".into(), Arc::new(hides));
     over.under = Some(under);
     let reading =

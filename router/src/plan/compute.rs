@@ -127,6 +127,8 @@ pub struct Fetch {
 pub struct StandIn {
     /// The real one, where that has another name.
     pub of: Option<TableName>,
+    /// A temporary table of the session hides the real one.
+    pub is_hidden: bool,
     /// Plain columns that say from when to when a row was valid.
     pub has_periods: bool,
     /// Invisible columns with what MATCH has said of a row.

@@ -70,6 +70,13 @@ pub struct Outcome {
     pub moves: bool,
 }
 
+impl Outcome {
+    /// Whether new rows take the place of those that have their keys, as with REPLACE.
+    pub fn replaces(&self) -> bool {
+        !self.moves && self.new.is_some()
+    }
+}
+
 /// A column of a primary key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyColumn {

@@ -468,6 +468,10 @@ impl ComputeForm {
         let tables =
             tables.into_iter().filter(has_rows).map(|table| (table, Vec::new(), None)).collect();
         let mut form = Self::of_tables(pieces, context.catalog, tables, called.as_deref(), traits)?;
+        if called.is_some_and(|called| called.has_own_views) {
+            // A server that has prepared the same text with the real view would go on reading that.
+            form.edits.push(Edit { pieces: 0..0, text: b"/* copies of views */".to_vec() });
+        }
         for brought in &mut form.tables {
             brought.whole = true;
             brought.lock = Lock::of_query(pieces).filter(|_| traits.locks);

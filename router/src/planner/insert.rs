@@ -163,10 +163,13 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         let alone =
             others.tables.is_empty() && (others.homes.is_empty() || others.homes == [*shard]);
         if alone {
+            let (insert_id, named_id) =
+                of_single(pieces, &head, &table).unwrap_or((InsertId::FromServer, None));
             return Ok(Form::Fixed(Fixed {
                 target: Target::Shard(*shard),
                 traits,
-                insert_id: InsertId::FromServer,
+                insert_id,
+                named_id,
                 touching: Touching::in_text(&table),
             }));
         }
@@ -187,6 +190,21 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
             Form::Insert(form)
         }),
     }
+}
+
+/// What the id means that the server of a single table tells, and the one that the last row names.
+fn of_single(
+    pieces: &Pieces<'_>,
+    head: &Head,
+    table: &Table,
+) -> Option<(InsertId, Option<ValueRef>)> {
+    let id = table.auto_increment.filter(|_| !head.query && !functions::sets_insert_id(pieces))?;
+    let columns = listed_columns(head, table).ok()?;
+    let (_, rows) = read::body(pieces, head, columns.len())?;
+    let position = place_of(table, &columns, &rows, id).position;
+    let named = position.and_then(|position| known(&rows.last()?.values.get(position)?.1));
+    let may_update = rows.len() == 1 && !pieces.is_word(0, "REPLACE");
+    Some((InsertId::IfGenerated { named: 0, may_update }, named))
 }
 
 /// How it is done on one server.
@@ -275,6 +293,7 @@ fn plan_query(
                     target: Target::Shard(*shard),
                     traits,
                     insert_id: InsertId::FromServer,
+                    named_id: None,
                     touching: Touching::of_tables([table.as_ref()]),
                 }),
             });

@@ -54,7 +54,13 @@ pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, R
         ..Traits::default()
     };
     let (target, insert_id) = (Target::Shard(shard), InsertId::None);
-    Ok(Some(Form::Fixed(Fixed { target, traits, insert_id, touching: Touching::default() })))
+    Ok(Some(Form::Fixed(Fixed {
+        target,
+        traits,
+        insert_id,
+        named_id: None,
+        touching: Touching::default(),
+    })))
 }
 
 /// The lock that tells one bit of the number of the session that has a connection.

@@ -281,8 +281,7 @@ impl Changed {
         };
         let next = match self.table.kind {
             TableKind::Single { shard } => {
-                let [database, table] =
-                    [&self.table.database, &self.table.name].map(|name| utf8_literal(name.bytes()));
+                let [database, table] = [&self.table.database, &self.table.name].map(utf8_literal);
                 // The numbers of rows that are gone are not given again.
                 let counter = format!(
                     "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"

@@ -56,6 +56,10 @@ impl Call {
         Some(Self { pieces: start..end, name: places::name_at(pieces, start + 2)?, verb })
     }
 
+    pub(crate) fn is_next(&self) -> bool {
+        self.verb == Verb::Next
+    }
+
     pub(crate) fn changes(&self) -> bool {
         self.verb != Verb::Last
     }

@@ -126,7 +126,7 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
         true => Touching::of_tables(candidates.tables.iter().map(Arc::as_ref)),
         false => Touching::default(),
     };
-    Ok(Form::Fixed(Fixed { target, traits, insert_id, touching }))
+    Ok(Form::Fixed(Fixed { target, traits, insert_id, named_id: None, touching }))
 }
 
 /// A query of which all rows of all tables that it could name are brought to one server.
@@ -189,8 +189,9 @@ fn candidates(context: &Context<'_>) -> Candidates {
             candidates.view |= table.is_view();
         }
     }
-    for table in context.called().iter().flat_map(|called| &called.tables) {
-        candidates.add(context, table);
+    if let Some(called) = context.called() {
+        called.tables.iter().for_each(|table| candidates.add(context, table));
+        candidates.view &= !called.has_own_views;
     }
     candidates
 }

@@ -146,6 +146,9 @@ UPDATE fc SET a = a + 20 ORDER BY id LIMIT 1;
 UPDATE fc SET a = a + 1 WHERE a = 3;
 #! refused error 1451
 UPDATE fp SET a = a + 100 WHERE a = 1;
+#! mariadb refused error 1451
+REPLACE INTO fp (a, v) SELECT MIN(a), 77 FROM fc;
+REPLACE INTO fp (a, v) SELECT MAX(a) + 70, 77 FROM fc;
 SELECT * FROM fc ORDER BY a, id;
 SELECT * FROM fp ORDER BY a;
 DROP TABLE fc, fp;

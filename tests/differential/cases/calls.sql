@@ -116,3 +116,38 @@ DROP FUNCTION ca_rate_of;
 DROP FUNCTION ca_balance;
 #! error 1305
 SELECT ca_balance(1);
+-- Numbers as whole values of rows.
+CREATE TABLE ca_numbered (id BIGINT NOT NULL PRIMARY KEY, n BIGINT) /*!999999 SHARD BY HASH (id) */;
+#! mariadb
+CREATE SEQUENCE ca_down START -1 INCREMENT -1 MINVALUE -6 MAXVALUE -1;
+#! mariadb
+INSERT INTO ca_numbered VALUES (NEXTVAL(ca_down), NEXT VALUE FOR ca_down), (NEXTVAL(ca_down), 7);
+#! mariadb
+INSERT INTO ca_numbered SET n = ROW_COUNT(), id = NEXTVAL(ca_down) RETURNING id;
+#! mariadb
+INSERT INTO ca_numbered VALUES (NEXTVAL(ca_down), LASTVAL(ca_down));
+#! mariadb
+INSERT INTO ca_numbered VALUES (NEXTVAL(ca_down), 0);
+#! mariadb
+SELECT *, LASTVAL(ca_down) + 0 AS l FROM ca_numbered ORDER BY id;
+#! mariadb error 4084
+INSERT INTO ca_numbered VALUES (NEXTVAL(ca_down), 0);
+-- An id that a single table's row names, or meets, is none that was generated.
+CREATE TABLE ca_named (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE, n INT) /*!999999 SINGLE */;
+INSERT INTO ca_named (u) VALUES (1);
+INSERT INTO ca_named VALUES (50, 2, 0), ('40', 3, 0);
+SELECT LAST_INSERT_ID();
+INSERT INTO ca_named VALUES (0, 4, 0), ('60', 5, 0);
+SELECT LAST_INSERT_ID();
+INSERT INTO ca_named (u) VALUES (2) ON DUPLICATE KEY UPDATE n = 1;
+INSERT INTO ca_named SET id = -5;
+SELECT LAST_INSERT_ID();
+INSERT INTO ca_ids SET id = -5;
+SELECT LAST_INSERT_ID();
+REPLACE INTO ca_named (u) VALUES (2);
+SELECT LAST_INSERT_ID();
+INSERT INTO ca_named (u) VALUES (3) ON DUPLICATE KEY UPDATE id = LAST_INSERT_ID(id), n = 1;
+SELECT LAST_INSERT_ID();
+DROP TABLE ca_numbered, ca_named;
+#! mariadb
+DROP SEQUENCE ca_down;

@@ -32,7 +32,9 @@ async fn nothing_stands_on_a_parent_or_a_gap_that_is_taken_back() -> Result<()> 
             sql::error_of(&mut doomed, "COMMIT").await
         });
         bank.is_prepared().await?;
-        sql::error_of(&mut client, meanwhile).await?;
+        // It gives up waiting, or finds what the other one has left.
+        let number = sql::error_of(&mut client, meanwhile).await?;
+        ensure!(matches!(number, 1205 | 1213 | 1451 | 1452), "{meanwhile}: {number}");
         doomed.await??;
     }
     bank.is_quiet().await?;

@@ -61,6 +61,21 @@ impl Session {
         if parts.is_empty() {
             return Ok(());
         }
+        let is_hidden = filling.fetch.stand_in.is_hidden;
+        if is_hidden {
+            self.hide_temporary().await?;
+        }
+        let filled = self.fill_from(parts, filling, scratch).await;
+        let shown = if is_hidden { self.show_temporary().await } else { Ok(()) };
+        filled.and(shown)
+    }
+
+    async fn fill_from(
+        &mut self,
+        parts: &[ShardStatement],
+        filling: Filling<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<(), Failure> {
         let (table, before) = (&filling.fetch.table.table, scratch.rows());
         let mut sources = self.send_parts(parts, Outgoing::Query).await?;
         let brought = self.bring(filling, scratch, &mut sources).await;

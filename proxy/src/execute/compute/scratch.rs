@@ -379,7 +379,9 @@ impl Scratch {
         for (view, select) in &plan.views {
             // What a query warns of would end a statement that stores it.
             let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS {select}", full_name(view));
-            self.make_in_session(view, make.as_bytes(), session).await?;
+            let mut making = session.clone();
+            making.set_names(session.names().with_utf8_client());
+            self.make_in_session(view, make.as_bytes(), &making).await?;
             self.prepare_to_fill(plan, session).await?;
         }
         Ok(())

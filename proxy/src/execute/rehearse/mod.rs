@@ -28,7 +28,10 @@ use crate::{
 use bytes::Bytes;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{InsertId, Rehearsal};
-use shardline_wire::{Capabilities, relay::EndKind};
+use shardline_wire::{
+    Capabilities,
+    relay::{End, EndKind},
+};
 use std::sync::Arc;
 
 /// What the server said to the statement.
@@ -85,7 +88,10 @@ impl Session {
         let rehearsed = self.rehearse_on(&mut scratch, plan, run).await;
         let applied = match rehearsed {
             Ok(rehearsed) => {
-                self.apply_outcomes(&mut applying, &mut scratch).await.map(|()| rehearsed)
+                let End { affected_rows, rows, .. } = rehearsed.forwarded.end;
+                self.apply_outcomes(&mut applying, &mut scratch, affected_rows.max(rows))
+                    .await
+                    .map(|()| rehearsed)
             }
             Err(failure) => Err(failure),
         };

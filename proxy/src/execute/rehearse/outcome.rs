@@ -22,7 +22,10 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Outcome, ShardStatement, Write};
+use shardline_router::{
+    plan::{Outcome, ShardStatement, Write},
+    utf8_literal,
+};
 use shardline_wire::{
     ErrPacket, column,
     command::Command,
@@ -52,15 +55,16 @@ impl Applying<'_> {
 }
 
 impl Session {
-    /// Writes all outcomes on the shards.
+    /// Writes all outcomes on the shards, of a statement that has affected so many copies.
     pub(super) async fn apply_outcomes(
         &mut self,
         applying: &mut Applying<'_>,
         scratch: &mut Scratch,
+        affected: u64,
     ) -> Result<(), Failure> {
         let mut outcomes = applying.plan.outcomes.iter();
         let own = self.begin_writing(outcomes.all(|one| takes_strictly(&one.columns)))?;
-        let applied = self.apply_steps(applying, scratch).await;
+        let applied = self.apply_steps(applying, scratch, affected).await;
         self.end_writing(own);
         applied
     }
@@ -104,8 +108,10 @@ impl Session {
         &mut self,
         applying: &mut Applying<'_>,
         scratch: &mut Scratch,
+        affected: u64,
     ) -> Result<(), Failure> {
         let outcomes = &applying.plan.outcomes;
+        let mut added_or_deleted = 0;
         for step in [Step::Gone, Step::Changed, Step::New] {
             for outcome in outcomes {
                 let sql = match step {
@@ -114,12 +120,20 @@ impl Session {
                     Step::New => &outcome.new,
                 };
                 let Some(sql) = sql else { continue };
-                self.apply(applying, scratch, outcome, step, sql).await?;
+                let rows = self.apply(applying, scratch, outcome, step, sql).await?;
+                if step != Step::Changed && outcome.index.is_none() {
+                    added_or_deleted += rows;
+                }
             }
         }
-        Ok(())
+        // REPLACE deletes a row also where the new one has the same keys.
+        match outcomes.first().filter(|target| target.replaces() && affected != added_or_deleted) {
+            Some(target) => self.refuse_parent(target, "are replaced").await,
+            None => Ok(()),
+        }
     }
 
+    /// Writes the rows of one query; how many they are.
     async fn apply(
         &mut self,
         applying: &mut Applying<'_>,
@@ -127,19 +141,19 @@ impl Session {
         outcome: &Outcome,
         step: Step,
         sql: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
         let opened = open_rows(&mut scratch.connection, sql).await;
         opened.map_err(|failure| scratch.failure(failure))?;
         let mut batches = Batches::new();
-        let mut bytes = 0;
-        let mut checked = step != Step::Gone || !outcome.moves;
+        let (mut bytes, mut rows) = (0, 0);
         loop {
             let row = next_row(&mut scratch.connection).await;
             let Some(row) = row.map_err(|failure| scratch.failure(failure))? else { break };
-            if !checked {
-                checked = true;
-                self.check_children(outcome).await?;
+            // For a server it is the same row; here it is deleted and added.
+            if rows == 0 && step == Step::Gone && outcome.moves {
+                self.refuse_parent(outcome, "get other keys").await?;
             }
+            rows += 1;
             for shard in owners(outcome, &row)? {
                 let batch = batches.entry(shard).or_default();
                 let before = batch.sql.len();
@@ -153,35 +167,43 @@ impl Session {
                 }
             }
         }
-        self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await
+        self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+        Ok(rows)
     }
 
-    /// For a server a row that gets another key is the same row, of which other tables' rows may be
-    /// children; here it is deleted and added.
-    async fn check_children(&mut self, outcome: &Outcome) -> Result<(), Failure> {
-        let text = |name: &str| {
-            let literal = SqlLiteral::text(name.as_bytes(), None);
-            literal.map_err(|error| SqlError::internal(error.to_string()))
-        };
-        let sql = format!(
-            "SELECT CONSTRAINT_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS \
-             WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {} LIMIT 1",
-            text(&outcome.table.database)?.as_str(),
-            text(&outcome.table.table)?.as_str()
-        );
-        let Some(shard) = outcome.shards.first() else { return Ok(()) };
-        let rows = self.ask_branch(*shard, sql.as_bytes()).await?;
-        match rows.first() {
-            None => Ok(()),
-            Some(_) => Err(SqlError::not_supported(
-                format!(
-                    "keys of '{}' change on several shards, and a foreign key refers to it",
-                    outcome.table.table
-                ),
-                "give the shard key a value in WHERE, or INSERT the rows anew and DELETE the old ones",
-            )
-            .into()),
+    /// Copies have no children, which a server would look after. `what` has happened to rows.
+    async fn refuse_parent(&mut self, outcome: &Outcome, what: &str) -> Result<(), Failure> {
+        let keys = "REFERENTIAL_CONSTRAINTS WHERE @@foreign_key_checks";
+        if !self
+            .is_listed(outcome, keys, ["UNIQUE_CONSTRAINT_SCHEMA", "REFERENCED_TABLE_NAME"])
+            .await?
+        {
+            return Ok(());
         }
+        Err(SqlError::not_supported(
+            format!(
+                "rows of '{}' {what} on several shards, and a foreign key refers to it",
+                outcome.table.table
+            ),
+            "give the shard key a value, or write a DELETE and an INSERT",
+        )
+        .into())
+    }
+
+    /// Whether these rows of `information_schema` name the table, in columns for its database and its name.
+    async fn is_listed(
+        &mut self,
+        outcome: &Outcome,
+        rows: &str,
+        [database, name]: [&str; 2],
+    ) -> Result<bool, Failure> {
+        let sql = format!(
+            "SELECT 1 FROM information_schema.{rows} AND {database} = {} AND {name} = {} LIMIT 1",
+            utf8_literal(&outcome.table.database),
+            utf8_literal(&outcome.table.table)
+        );
+        let Some(shard) = outcome.shards.first() else { return Ok(false) };
+        Ok(!self.ask_branch(*shard, sql.as_bytes()).await?.is_empty())
     }
 
     pub(super) async fn ship_batches(
@@ -213,17 +235,18 @@ impl Session {
             Step::Gone | Step::New => 1,
             Step::Changed => 2,
         };
-        let as_expected = |(ok, rows): (&shardline_wire::OkPacket, &u64)| {
-            let expected = rows.saturating_mul(each);
-            let may_lack = outcome.partial && step == Step::Gone;
-            // A table with versions gets one more row.
-            let has_versions =
-                step == Step::Changed && (expected..=expected + rows).contains(&ok.affected_rows);
-            ok.affected_rows == expected
-                || has_versions
-                || (may_lack && ok.affected_rows < expected)
+        let is_each = |most: u64| {
+            let least = if outcome.partial && step == Step::Gone { 0 } else { each };
+            let mut parts = done.iter().zip(&expected);
+            parts.all(|(ok, rows)| (rows * least..=rows * most).contains(&ok.affected_rows))
         };
-        match done.iter().zip(&expected).all(as_expected) {
+        // Such a table may get one more row for each.
+        let versioned = "TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
+        let as_expected = is_each(each)
+            || step == Step::Changed
+                && is_each(each + 1)
+                && self.is_listed(outcome, versioned, ["TABLE_SCHEMA", "TABLE_NAME"]).await?;
+        match as_expected {
             true => Ok(()),
             false => Err(SqlError::internal(format!(
                 "rows of '{}' are not what they were when they were locked",

@@ -1,15 +1,12 @@
 //! Foreign keys are checked by the servers, each for the rows that it has. So they may lead only to where
 //! a row's parent is on the row's own shard. Pure.
 
-use crate::{
-    error::SqlError,
-    session::schema::{TextRow, text},
-};
+use crate::{error::SqlError, session::schema::TextRow};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     declared::TableSharding,
 };
-use shardline_router::plan::TableName;
+use shardline_router::{plan::TableName, utf8_literal};
 
 /// One foreign key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +47,9 @@ pub(crate) fn leading_sql(table: &TableName, mariadb: bool) -> String {
         return usage_sql("referenced_table_schema", "referenced_table_name", table);
     }
     // MariaDB reads the definitions of all tables for the standard's view. InnoDB has a list, of names as in files.
-    let encoded =
-        |name: &str| format!("CONVERT(CONVERT({} USING filename) USING binary)", text(name));
+    let encoded = |name: &str| {
+        format!("CONVERT(CONVERT({} USING filename) USING binary)", utf8_literal(name))
+    };
     let decoded = |part: i32| {
         let part = format!("SUBSTRING_INDEX(f.for_name, '/', {part})");
         format!("CONVERT(CONVERT(CONVERT({part} USING binary) USING filename) USING utf8mb4)")
@@ -64,8 +62,8 @@ pub(crate) fn leading_sql(table: &TableName, mariadb: bool) -> String {
          WHERE f.ref_name = CONCAT({}, '/', {}) ORDER BY f.id, c.pos",
         decoded(1),
         decoded(-1),
-        text(&table.database),
-        text(&table.table),
+        utf8_literal(&table.database),
+        utf8_literal(&table.table),
         encoded(&table.database),
         encoded(&table.table),
     )
@@ -81,8 +79,8 @@ fn usage_sql(schema: &str, name: &str, table: &TableName) -> String {
          WHERE referenced_table_name IS NOT NULL AND {schema} = {} AND {name} = {} \
          ORDER BY table_schema, table_name, constraint_name, ordinal_position",
         fields.join(", "),
-        text(&table.database),
-        text(&table.table)
+        utf8_literal(&table.database),
+        utf8_literal(&table.table)
     )
 }
 

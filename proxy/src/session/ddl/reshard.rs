@@ -5,7 +5,7 @@
 use super::{check_database, full_name, sharding, texts};
 use crate::{
     error::SqlError,
-    session::{Session, diagnostics::Level, failure::Failure, schema, trigger},
+    session::{Session, diagnostics::Level, failure::Failure, trigger},
 };
 use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
@@ -82,8 +82,8 @@ impl Session {
         let sql = format!(
             "SELECT TABLE_ROWS, DATA_LENGTH FROM information_schema.TABLES \
              WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            schema::text(database),
-            schema::text(table)
+            shardline_router::utf8_literal(database),
+            shardline_router::utf8_literal(table)
         );
         let (mut rows, mut bytes) = (0_u64, 0_u64);
         for shard in owners {

@@ -3,6 +3,7 @@
 
 use super::{Brought, ComputeForm, Lock, Reference, columns, render::Written};
 use crate::{
+    expand::hidden,
     plan::{Among, Fetch, Portion, ShardStatement, Sought, Source, StandIn, TableName, Whole},
     route::Reach,
 };
@@ -36,15 +37,20 @@ impl Fetching<'_> {
         let references: Vec<&Reference> = brought.references.iter().collect();
         let real = TableName { database: database.clone(), table: name.clone() };
         let renamed = brought.choice.as_ref().and_then(|choice| choice.renamed.clone());
+        let hidden = hidden::other_name(&brought.table, self.catalog);
+        let (is_hidden, renamed) = (hidden.is_some(), hidden.or(renamed));
         Fetch {
             stand_in: StandIn {
                 of: renamed.is_some().then(|| real.clone()),
+                is_hidden,
                 has_periods: brought.has_periods,
                 searches: brought.searches.iter().map(|one| one.column.clone()).collect(),
             },
             table: renamed.unwrap_or(real),
             whole: match kind {
-                _ if brought.choice.is_some() || !brought.searches.is_empty() => Whole::Nowhere,
+                _ if is_hidden || brought.choice.is_some() || !brought.searches.is_empty() => {
+                    Whole::Nowhere
+                }
                 TableKind::Sharded(_) => Whole::Nowhere,
                 TableKind::Single { shard } => Whole::On(*shard),
                 TableKind::Broadcast => Whole::Everywhere,

@@ -140,10 +140,16 @@ pub(super) fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
             false => InsertId::Generated(first),
         };
     }
-    let explicit = || ids.iter().filter_map(RowId::explicit);
-    match (explicit().next_back(), explicit().max()) {
-        (Some(shown), Some(high)) => {
-            InsertId::Explicit { shown, high, table: form.table.id, is_set: form.sets_id }
+    match ids.last() {
+        Some(RowId::Explicit(last)) => {
+            let high = ids.iter().filter_map(RowId::explicit).max().unwrap_or(0);
+            // A server tells a negative one as the same 64 bits.
+            InsertId::Explicit {
+                shown: *last as u64,
+                high,
+                table: form.table.id,
+                is_set: form.sets_id,
+            }
         }
         _ => InsertId::None,
     }
