@@ -1,9 +1,10 @@
 //! Character sets whose characters may hold quotes and backslashes, such as GBK. What clients send in them is brought to
 //! UTF-8 as it comes, and servers are told that it is UTF-8; results come in the client's own. Pure.
 
+use data_encoding::HEXUPPER;
 use encoding_rs::{Encoding, GB18030, GBK, SHIFT_JIS};
 use shardline_router::lexer::{LexError, Lexer, SqlMode, TokenKind, literal::unquote};
-use std::{borrow::Cow, fmt::Write as _};
+use std::borrow::Cow;
 
 /// One of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,10 +125,7 @@ impl Wide {
             out.push_str(&utf8(&text[done..span.start]));
             let value = utf8(&unquote(&text[span.clone()], mode));
             out.push_str(" x'");
-            for byte in self.encoding().encode(&value).0.iter() {
-                // Writing to a String cannot fail.
-                let _ = write!(out, "{byte:02X}");
-            }
+            HEXUPPER.encode_append(&self.encoding().encode(&value).0, &mut out);
             out.push('\'');
             done = span.end;
         }

@@ -10,6 +10,7 @@ use crate::{
     plan::Refusal,
     planner::insert::bind::{no_owner, store},
 };
+use data_encoding::HEXLOWER;
 use shardline_model::{
     catalog::{ColocationGroup, Table},
     id::{ShardId, TableId},
@@ -68,9 +69,7 @@ impl LoadRows {
                 Some(Value::Null) => sql.extend_from_slice(b"NULL"),
                 Some(Value::Text(text)) => {
                     sql.extend_from_slice(format!("_{charset} x'").as_bytes());
-                    for byte in text.iter() {
-                        sql.extend_from_slice(format!("{byte:02x}").as_bytes());
-                    }
+                    sql.extend(HEXLOWER.encode(text.as_ref()).into_bytes());
                     sql.push(b'\'');
                 }
             }

@@ -113,7 +113,8 @@ impl TableRoute {
     /// Where its rows of interest are.
     pub(crate) fn reach(&self, values: &Values<'_>, catalog: &Catalog) -> Reach {
         let Some(group) = catalog.groups.get(&self.group) else { return Reach::Nowhere };
-        if let Some(shard) = self.one_key(values, group) {
+        if let Some(shard) = self.one_key(values, group).or_else(|| group.placement.owner_of_all())
+        {
             return Reach::One(shard);
         }
         let mut shards = match self.listed(values, group) {

@@ -6,6 +6,7 @@ use crate::{
     lexer::{SqlMode, TokenKind},
     parse::Pieces,
 };
+use data_encoding::{HEXLOWER, HEXUPPER};
 use shardline_model::key::Literal;
 use std::ops::Range;
 
@@ -166,9 +167,7 @@ pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut 
         Literal::Bytes(value) if value.is_empty() => text.extend_from_slice(b"''"),
         Literal::Bytes(value) => {
             text.extend_from_slice(b"_binary X'");
-            for byte in value.iter() {
-                text.extend_from_slice(format!("{byte:02X}").as_bytes());
-            }
+            text.extend(HEXUPPER.encode(value).into_bytes());
             text.push(b'\'');
         }
     }
@@ -176,10 +175,7 @@ pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut 
 
 /// UTF-8 as a string that reads alike in every session.
 pub fn utf8_literal(text: impl AsRef<[u8]>) -> String {
-    format!(
-        "_utf8mb4 x'{}'",
-        text.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>()
-    )
+    format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_ref()))
 }
 
 /// Appends a quoted string.

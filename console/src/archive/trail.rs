@@ -156,8 +156,8 @@ fn identity(table: &TableMap, row: &Row) -> u64 {
     let has_key = table.columns.iter().any(|column| column.primary.is_some());
     let key =
         table.columns.iter().zip(row).filter(|(column, _)| column.primary.is_some() == has_key);
-    let key: Vec<_> = key.map(|(_, value)| value).collect();
     let mut hasher = DefaultHasher::new();
-    (&table.database, &table.table, format!("{key:?}")).hash(&mut hasher);
+    (&table.database, &table.table).hash(&mut hasher);
+    key.flat_map(|(_, value)| value).for_each(|value| value.hash_bits(&mut hasher));
     hasher.finish()
 }

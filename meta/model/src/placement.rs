@@ -124,6 +124,14 @@ impl Placement {
         }
     }
 
+    /// The one shard that all slots are on, if it is so.
+    pub fn owner_of_all(&self) -> Option<ShardId> {
+        match self {
+            Placement::Hash(map) if map.runs.len() == 1 => Some(map.runs[0].shard),
+            Placement::Hash(_) | Placement::Range(_) | Placement::List(_) => None,
+        }
+    }
+
     /// The shards that may own keys whose **first** part lies between two bounds (for
     /// BETWEEN, `<`, `>` on the first key column): no owner of such a key is missing.
     pub fn owners_of_range(

@@ -4,7 +4,7 @@ use crate::error::DecodeError;
 use crate::reader::Reader;
 
 /// A type with all that is needed to read its values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ColumnType {
     /// An integer of 1, 2, 3, 4 or 8 bytes.
     Int {

@@ -31,7 +31,7 @@ pub struct TableMap {
 }
 
 /// One column of a table map. What is `None` was not logged (`binlog_row_metadata`).
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Column {
     /// Its type.
     pub kind: ColumnType,
@@ -56,7 +56,7 @@ pub struct Column {
 }
 
 /// A column's part in the primary key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PrimaryPart {
     /// Its place in the key, from 0.
     pub place: usize,

@@ -362,10 +362,12 @@ impl Session {
             Affected::Copies => packets().map(|ok| ok.affected_rows).max().unwrap_or(0),
         };
         let inserts = plan.parts.iter().any(|part| inserts(&part.sql));
-        let updates = plan
-            .parts
-            .iter()
-            .any(|part| part.sql.windows(9).any(|word| word.eq_ignore_ascii_case(b"DUPLICATE")));
+        // All have the same tail.
+        let shortest = plan.parts.iter().min_by_key(|part| part.sql.len());
+        let updates = packets().any(|ok| ok.info.is_empty())
+            && shortest.is_some_and(|part| {
+                part.sql.windows(9).any(|word| word.eq_ignore_ascii_case(b"DUPLICATE"))
+            });
         let infos: Vec<_> = match plan.affected {
             // One server says nothing of one row.
             Affected::Sum if inserts && done.len() > 1 => {

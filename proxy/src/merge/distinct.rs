@@ -7,6 +7,7 @@ use super::{
     layout::Layout,
     row::Row,
 };
+use foldhash::fast::RandomState;
 use shardline_router::plan::SortColumn;
 use smallvec::SmallVec;
 use std::collections::HashSet;
@@ -23,13 +24,13 @@ pub(crate) type Identity = SmallVec<[u8; 24]>;
 #[derive(Debug)]
 pub(crate) struct Distinct {
     keys: Vec<Comparison>,
-    seen: HashSet<Identity>,
+    seen: HashSet<Identity, RandomState>,
     scratch: Vec<u8>,
 }
 
 impl Distinct {
     pub(crate) fn new(keys: Vec<Comparison>) -> Self {
-        Distinct { keys, seen: HashSet::new(), scratch: Vec::new() }
+        Distinct { keys, seen: HashSet::default(), scratch: Vec::new() }
     }
 
     /// Whether no equal row came before.
@@ -49,7 +50,7 @@ impl Distinct {
 }
 
 fn insert(
-    seen: &mut HashSet<Identity>,
+    seen: &mut HashSet<Identity, RandomState>,
     identity: &[u8],
     budget: &mut Budget,
 ) -> Result<bool, MergeError> {
@@ -66,7 +67,7 @@ fn insert(
 #[derive(Debug, Default)]
 pub(crate) struct ValueSets {
     sets: Vec<Set>,
-    seen: HashSet<Identity>,
+    seen: HashSet<Identity, RandomState>,
     scratch: Vec<u8>,
     new: Vec<bool>,
 }

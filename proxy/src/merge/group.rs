@@ -20,7 +20,7 @@ pub(crate) struct Groups {
     plain: Vec<usize>,
     sets: ValueSets,
     one_row: bool,
-    places: HashMap<Identity, usize>,
+    places: HashMap<Identity, usize, foldhash::fast::RandomState>,
     #[expect(clippy::vec_box, reason = "growing must not need the room of all groups twice")]
     groups: Vec<Box<Group>>,
     scratch: Vec<u8>,
@@ -47,7 +47,7 @@ impl Groups {
             aggregates,
             sets,
             one_row: grouping.one_row,
-            places: HashMap::new(),
+            places: HashMap::default(),
             groups: Vec::new(),
             scratch: Vec::new(),
         })

@@ -92,7 +92,12 @@ pub(crate) fn key_of(
     layout: &Layout,
     row: &Row,
 ) -> Result<Key, MergeError> {
-    comparisons.iter().map(|comparison| comparison.part(layout, row)).collect()
+    // Collecting results would move the key several times, for each row.
+    let mut key = Key::new();
+    for comparison in comparisons {
+        key.push(comparison.part(layout, row)?);
+    }
+    Ok(key)
 }
 
 /// The order of two rows under `comparisons`, given their keys.

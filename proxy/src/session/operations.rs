@@ -11,6 +11,7 @@ use crate::{
     error::SqlError,
     operations::{Caller, OperationRefusal, OperationTable, Operations, VirtualTable},
 };
+use data_encoding::HEXUPPER;
 use shardline_router::plan::{OperationRole, OperationTable as Place};
 use shardline_wire::column::ColumnDefinition;
 use std::{fmt::Write as _, sync::Arc, time::Instant};
@@ -122,10 +123,7 @@ fn derived(table: &OperationTable) -> String {
                 Some(text) if text.is_empty() => sql.push_str("_utf8mb4''"),
                 Some(text) => {
                     sql.push_str("_utf8mb4 x'");
-                    for byte in text.bytes() {
-                        // Writing to a String cannot fail.
-                        let _ = write!(sql, "{byte:02X}");
-                    }
+                    HEXUPPER.encode_append(text.as_bytes(), &mut sql);
                     sql.push('\'');
                 }
             }

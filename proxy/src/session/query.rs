@@ -200,14 +200,14 @@ impl Session {
                     return Box::pin(twice).await;
                 }
                 self.in_use = Some(catalog);
-                let run = self.run_scatter(&scatter, &statement).await;
+                let run = Box::pin(self.run_scatter(&scatter, &statement)).await;
                 self.in_use = None;
                 run
             }
             Plan::Compute(compute) => {
                 Box::pin(self.computed(&compute, &statement, note, catalog)).await
             }
-            Plan::Write(write) => self.write(&write, statement, note, catalog).await,
+            Plan::Write(write) => Box::pin(self.write(&write, statement, note, catalog)).await,
             Plan::Rehearse(plan) => {
                 Box::pin(self.rehearsed(&plan, &statement, note, catalog)).await
             }

@@ -2,6 +2,7 @@
 //! type and collation again. All of them are ASCII and mean the same in every sql_mode
 //! and character set.
 
+use data_encoding::HEXLOWER;
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
     value::{ColumnType, Layout},
@@ -255,9 +256,7 @@ fn not_a_number(value: &[u8]) -> LiteralError {
 fn push_hex(literal: &mut String, prefix: &str, bytes: &[u8]) {
     literal.push_str(prefix);
     literal.push_str("x'");
-    for byte in bytes {
-        let _ = write!(literal, "{byte:02x}");
-    }
+    HEXLOWER.encode_append(bytes, literal);
     literal.push('\'');
 }
 

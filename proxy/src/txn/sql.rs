@@ -21,6 +21,7 @@ use super::{
     recovery::SCAN_ROWS_MAX,
     xid::{Incarnation, Xid},
 };
+use data_encoding::HEXLOWER;
 use shardline_model::id::ShardId;
 use std::fmt::Write as _;
 
@@ -543,9 +544,7 @@ fn list(keys: impl IntoIterator<Item = [u8; 16]>) -> String {
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2 + 3);
     text.push_str("x'");
-    for byte in bytes {
-        let _ = write!(text, "{byte:02x}");
-    }
+    HEXLOWER.encode_append(bytes, &mut text);
     text.push('\'');
     text
 }

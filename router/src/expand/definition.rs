@@ -4,6 +4,7 @@ use crate::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote},
     splice::write_string,
 };
+use data_encoding::HEXLOWER;
 
 /// What stands behind AS in the statement that SHOW CREATE VIEW gives, read without any `sql_mode`; None when it is
 /// no such statement.
@@ -106,8 +107,6 @@ fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
 
 fn hexadecimal(value: &[u8], text: &mut Vec<u8>) {
     text.extend_from_slice(b"x'");
-    for byte in value {
-        text.extend_from_slice(format!("{byte:02x}").as_bytes());
-    }
+    text.extend(HEXLOWER.encode(value).into_bytes());
     text.push(b'\'');
 }

@@ -5,6 +5,8 @@ mod decimal;
 mod decode;
 mod temporal;
 
+use std::hash::{Hash, Hasher};
+
 use bytes::Bytes;
 
 pub use decimal::Decimal;
@@ -53,6 +55,25 @@ impl Value {
     /// Whether it is NULL.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
+    }
+
+    /// Gives a hasher what is equal exactly for [identical](Self::is_identical) values.
+    pub fn hash_bits(&self, hasher: &mut impl Hasher) {
+        std::mem::discriminant(self).hash(hasher);
+        match self {
+            Self::Null => {}
+            Self::Int(number) => number.hash(hasher),
+            Self::UInt(number) | Self::Bit(number) | Self::Set(number) => number.hash(hasher),
+            Self::Float(number) => number.to_bits().hash(hasher),
+            Self::Double(number) => number.to_bits().hash(hasher),
+            Self::Decimal(number) => number.hash(hasher),
+            Self::Year(number) | Self::Enum(number) => number.hash(hasher),
+            Self::Date(date) => date.hash(hasher),
+            Self::Time(time) => time.hash(hasher),
+            Self::DateTime(moment) => moment.hash(hasher),
+            Self::Timestamp(moment) => moment.hash(hasher),
+            Self::Bytes(bytes) | Self::Json(bytes) => bytes.hash(hasher),
+        }
     }
 
     /// Whether both are the same value bit by bit: minus zero is not zero, and a NaN is itself.

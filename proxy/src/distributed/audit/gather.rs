@@ -8,7 +8,8 @@ use crate::txn::{
 };
 use shardline_binlog::{Body, ChangeKind, DecodeError, Event, Row, Rows, Value};
 use shardline_model::id::ShardId;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::{fmt::Write as _, hash::Hash};
+use xxhash_rust::xxh3::Xxh3Default;
 
 /// Bytes of one local transaction that are kept until its end.
 const BYTES_MAX: usize = 64 << 20;
@@ -143,9 +144,9 @@ impl Changes {
     fn add(&mut self, rows: Rows) {
         let table = rows.table().clone();
         let name = format!("{}.{}", table.database, table.table);
-        let mut shape = DefaultHasher::new();
-        format!("{:?}", table.columns).hash(&mut shape);
-        self.shapes.insert(name.clone(), shape.finish());
+        let mut shape = Xxh3Default::new();
+        table.columns.hash(&mut shape);
+        self.shapes.insert(name.clone(), shape.digest());
         for images in rows {
             let images = match images {
                 Ok(images) => images,
@@ -169,25 +170,33 @@ impl Changes {
     }
 }
 
-/// A row as an alarm shows it.
+/// A row as an alarm shows it. Those of all transactions are written out, so that it has to be cheap.
 fn shown(row: &Row) -> String {
-    let values: Vec<String> = row.iter().map(|value| format!("{value:?}")).collect();
-    values.join(", ").chars().take(TEXT_MAX).collect()
+    let mut text = String::with_capacity(TEXT_MAX);
+    for value in row {
+        let Some(room) = TEXT_MAX.checked_sub(text.len()) else { break };
+        // Writing to a String cannot fail.
+        let _ = match value {
+            Some(Value::Bytes(bytes) | Value::Json(bytes)) => {
+                write!(text, "'{}', ", bytes[..bytes.len().min(room)].escape_ascii())
+            }
+            Some(value) => write!(text, "{value:?}, "),
+            None => write!(text, "?, "),
+        };
+    }
+    text.truncate(text.len().saturating_sub(2).min(TEXT_MAX));
+    text
 }
 
 /// Of a row of a table, by the bits of its values.
 fn hash(table: &str, row: &Row) -> u128 {
-    let half = |seed: u8| {
-        let mut hasher = DefaultHasher::new();
-        seed.hash(&mut hasher);
-        table.hash(&mut hasher);
-        for value in row {
-            // Its text tells values apart bit by bit, but for NaNs, which servers do not store.
-            format!("{value:?}").hash(&mut hasher);
-        }
-        u128::from(hasher.finish())
-    };
-    half(1) << 64 | half(2)
+    let mut hasher = Xxh3Default::new();
+    table.hash(&mut hasher);
+    for value in row {
+        value.is_some().hash(&mut hasher);
+        value.iter().for_each(|value| value.hash_bits(&mut hasher));
+    }
+    hasher.digest128()
 }
 
 fn branch(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<Note> {

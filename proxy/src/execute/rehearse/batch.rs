@@ -2,6 +2,7 @@
 
 use super::super::compute::{literal, scratch::full_name};
 use crate::error::SqlError;
+use data_encoding::HEXLOWER;
 use shardline_model::predicate::quote_identifier;
 use shardline_router::plan::{Carried, FetchColumn, KeyColumn, Outcome};
 
@@ -119,9 +120,7 @@ fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<
         return stored(&key.column, value, sql);
     };
     sql.extend_from_slice(format!("_{charset} x'").as_bytes());
-    for byte in bytes {
-        sql.extend_from_slice(format!("{byte:02x}").as_bytes());
-    }
+    sql.extend(HEXLOWER.encode(bytes).into_bytes());
     sql.push(b'\'');
     Ok(())
 }
