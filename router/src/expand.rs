@@ -7,6 +7,7 @@
 mod change;
 mod definition;
 pub(crate) mod hidden;
+mod joined;
 mod merge;
 mod references;
 #[cfg(test)]
@@ -112,7 +113,10 @@ fn written_out(
     });
     let selects = selects.collect::<Result<Vec<_>, _>>()?;
     let statement = parsed.as_deref().ok();
-    let merged = statement.and_then(|tree| merge::merged(&pieces, tree, &found, &selects, reading));
+    let merged = statement.and_then(|tree| match tree {
+        Statement::Query(_) => merge::merged(&pieces, tree, &found, &selects, reading),
+        _ => joined::merged(&pieces, tree, &found, &selects, reading),
+    });
     let text = merged.unwrap_or_else(|| derived(&pieces, statement, &found, &selects));
     if text.len() > BYTES_MAX.max(sql.len().saturating_mul(2)) {
         Err(too_large())

@@ -64,6 +64,11 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
         here.exec_drop("INSERT INTO far.t VALUES (NEXTVAL(far.q), ?)", (v,)).await?;
     }
     ensure!(sql::value(&mut here, "SELECT v FROM far.t WHERE k = 12").await? == "2");
+    // A prepared statement stays in its database.
+    sql::run(&mut here, &["USE far"]).await?;
+    let counts = here.prep("SELECT COUNT(*) FROM t WHERE k > ?").await?;
+    sql::run(&mut here, &["USE d"]).await?;
+    ensure!(here.exec_first(counts, (0,)).await? == Some(2));
     what_would_see_one_shard_is_refused(&mut here).await
 }
 

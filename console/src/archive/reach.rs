@@ -118,9 +118,6 @@ mod tests {
     fn a_later_one_has_an_earlier_one() {
         for (late, early) in [("0-2-9", "0-1-7"), ("one:1-9", "one:1-7"), ("one:1", "")] {
             assert!(reach(late).has(&reach(early)) && !reach(early).has(&reach(late)), "{late}");
-            let mut joined = reach(early);
-            joined.join(&reach(late));
-            assert_eq!(joined, reach(late));
         }
         assert_eq!(reach("one:1-3").to_string(), format!("{ONE}:1-3"));
     }

@@ -17,8 +17,14 @@ const EXACT_DIGITS: usize = 767;
 /// Append `value` as the server would with a column of `decimals`.
 pub(crate) fn print(out: &mut String, value: f64, decimals: u8) {
     if decimals < DECIMALS_NOT_FIXED {
-        // Writing to a String cannot fail.
-        let _ = write!(out, "{value:.*}", usize::from(decimals));
+        let (shortest, decimals) = (value.to_string(), usize::from(decimals));
+        let (whole, fraction) = shortest.split_once('.').unwrap_or((&shortest, ""));
+        let point = if decimals > 0 { "." } else { "" };
+        // Writing to a String cannot fail. Zeros follow the shortest digits, not those of the exact value.
+        let _ = match fraction.len() <= decimals {
+            true => write!(out, "{whole}{point}{fraction:0<decimals$}"),
+            false => write!(out, "{value:.decimals$}"),
+        };
         return;
     }
     // `{:e}` gives the shortest digits: `-1.25e-7`, `1e20`.

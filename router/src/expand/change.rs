@@ -141,21 +141,26 @@ pub(super) fn written(
         }
     }
     if let Some(condition) = view.condition.filter(|_| !matches!(statement, Statement::Insert(_))) {
-        let (place, condition) = (WherePlace::of_change(pieces), in_parentheses(&condition));
-        let insert = |at: usize, text: Vec<u8>| Edit { pieces: at..at, text };
-        match place.body {
-            Some(own) => {
-                edits.push(insert(own.start, b"(".to_vec()));
-                edits.push(insert(own.end, [b") AND ", condition.as_slice()].concat()));
-            }
-            None => edits.push(insert(place.end, [b"WHERE ", condition.as_slice()].concat())),
-        }
+        edits.extend(beside_own(pieces, &condition));
     }
     Some(Ok(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len())))
 }
 
+/// What adds a condition to that of an UPDATE or DELETE.
+pub(super) fn beside_own(pieces: &Pieces<'_>, condition: &[u8]) -> Vec<Edit> {
+    let (place, condition) = (WherePlace::of_change(pieces), in_parentheses(condition));
+    let insert = |at: usize, text: Vec<u8>| Edit { pieces: at..at, text };
+    match place.body {
+        Some(own) => vec![
+            insert(own.start, b"(".to_vec()),
+            insert(own.end, [b") AND ", condition.as_slice()].concat()),
+        ],
+        None => vec![insert(place.end, [b"WHERE ", condition.as_slice()].concat())],
+    }
+}
+
 /// Whether new rows must meet the condition of the view, or of one that it reads.
-fn checks_rows(view: &Table, catalog: &Catalog) -> bool {
+pub(super) fn checks_rows(view: &Table, catalog: &Catalog) -> bool {
     let text = view.view.as_deref().unwrap_or_default();
     text.ends_with("CHECK OPTION")
         || Pieces::of(text.as_bytes(), SqlMode::default())
@@ -163,7 +168,7 @@ fn checks_rows(view: &Table, catalog: &Catalog) -> bool {
 }
 
 /// The columns that get values.
-fn assigned(statement: &Statement) -> Option<Vec<&ObjectName>> {
+pub(super) fn assigned(statement: &Statement) -> Option<Vec<&ObjectName>> {
     let (listed, assignments): (&[ObjectName], &[Assignment]) = match statement {
         Statement::Update(update) => (&[], &update.assignments),
         Statement::Insert(insert) => (&insert.columns, &insert.assignments),

@@ -87,7 +87,7 @@ impl<'a> Plain<'a> {
 
 /// A view for one reference to it.
 pub(super) struct Written {
-    from: Vec<u8>,
+    pub(super) from: Vec<u8>,
     pub(super) condition: Option<Vec<u8>>,
     order: Option<Vec<u8>>,
     pub(super) columns: Vec<Column>,
@@ -183,7 +183,7 @@ impl Written {
     }
 
     /// Whether NULL for all of its columns is what a join makes of a row that is missing.
-    fn may_be_missing(&self) -> bool {
+    pub(super) fn may_be_missing(&self) -> bool {
         self.condition.is_none()
             && self.tables.len() == 1
             && self.columns.iter().all(|one| one.column.is_some())

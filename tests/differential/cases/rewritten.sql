@@ -90,3 +90,20 @@ CREATE TABLE rw_many (id INT NOT NULL PRIMARY KEY, n TINYINT) /*!999999 SHARD BY
 INSERT INTO rw_many SELECT a.id * 100 + b.id * 10 + c.id, 0 FROM rw a, rw b, rw c;
 UPDATE rw_many SET n = 1000;
 SHOW COUNT(*) WARNINGS;
+-- Changes of a view within a join; its table has a column that it hides, and the other table has too.
+CREATE TABLE rw_a (id INT NOT NULL PRIMARY KEY, n INT, m INT, d DOUBLE(30,20), e DOUBLE(30,0)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE rw_b (k INT NOT NULL PRIMARY KEY, a INT, m INT) /*!999999 SHARD BY HASH (k) */;
+INSERT INTO rw_a VALUES (1,1,0,6.7,1.234567890123456e22),(2,2,1,0,0),(3,3,1,0,0),(4,4,1,0,0),(5,5,1,0,0);
+INSERT INTO rw_b VALUES (1,5,10),(2,4,20),(3,1,30),(4,2,40);
+SELECT SUM(d), SUM(e) FROM rw_a;
+CREATE VIEW rw_part AS SELECT id AS i, n AS amount, n * 2 AS twice FROM rw_a WHERE m = 1;
+UPDATE rw_b, rw_part SET amount = twice + m WHERE a = i OR FALSE;
+UPDATE rw_part s JOIN rw_b ON k = s.i SET s.amount = s.amount + 1, m = 0;
+SELECT id, n, m FROM rw_a ORDER BY id;
+#! error 1348
+UPDATE rw_part JOIN rw_b ON k = i SET twice = 1;
+DELETE rw_part FROM rw_part JOIN rw_b ON a = i WHERE k > 2;
+SELECT id, n FROM rw_a ORDER BY id;
+SELECT * FROM rw_b ORDER BY k;
+DROP VIEW rw_part;
+DROP TABLE rw_a, rw_b;

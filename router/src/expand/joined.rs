@@ -1,0 +1,77 @@
+//! UPDATE and DELETE of a view within a join: each view of one table gives way to that table, under the view's name.
+
+use super::{
+    Reading,
+    change::{assigned, beside_own, checks_rows},
+    merge::{Written, in_parentheses, names},
+    references::{Reference, place},
+};
+use crate::{
+    bind::{self, Facts},
+    parse::Pieces,
+    planner::modify,
+    splice::{Edit, Splicer},
+};
+use shardline_model::predicate::quote_identifier;
+use sqlparser::ast::Statement;
+
+/// The statement on the views' tables. None where it changes no view, or a name could come to mean something else.
+pub(super) fn merged(
+    pieces: &Pieces<'_>,
+    statement: &Statement,
+    found: &[Reference],
+    selects: &[Vec<u8>],
+    reading: &Reading<'_>,
+) -> Option<Vec<u8>> {
+    let is_other = |at| pieces.is_any_word(at, &["SELECT", "NATURAL", "USING", "RETURNING"]);
+    if (0..pieces.len()).any(is_other) {
+        return None;
+    }
+    let facts = bind::bind(statement, pieces, reading.catalog, reading.database).ok()?;
+    let targets = modify::targets(&facts, statement)?;
+    let (mut views, mut edits) = (Vec::new(), Vec::new());
+    for (reference, select) in found.iter().zip(selects) {
+        let instance = facts.instances.iter().position(|one| one.pieces == reference.name)?;
+        let view =
+            Written::of(select, &reference.view, &facts.instances[instance].name, reading.catalog)?;
+        let is_checked =
+            pieces.is_word(0, "UPDATE") && checks_rows(&reference.view, reading.catalog);
+        let stands_inside = facts.outer_joins.is_empty() || view.may_be_missing();
+        if view.tables.len() > 1 || is_checked || !stands_inside {
+            return None;
+        }
+        let end = reference.alias.map_or(reference.name.end, |alias| alias + 1);
+        edits.push(Edit { pieces: reference.name.start..end, text: view.from.clone() });
+        views.push((instance, view));
+    }
+    views.iter().find(|(instance, _)| targets.contains(instance))?;
+    for name in names(statement, pieces)? {
+        edits.push(Edit { text: column(&facts, &views, &name.parts())?, pieces: name.place });
+    }
+    for name in assigned(statement)? {
+        let parts = name.0.iter().map(|part| Some(part.as_ident()?.value.as_str()));
+        let text = column(&facts, &views, &parts.collect::<Option<Vec<_>>>()?);
+        // What a view computes stands in parentheses.
+        edits.push(Edit {
+            pieces: place(name)?,
+            text: text.filter(|text| !text.starts_with(b"("))?,
+        });
+    }
+    let conditions = views.iter().filter_map(|(_, view)| view.condition.as_deref());
+    let conditions: Vec<_> = conditions.map(in_parentheses).collect();
+    if !conditions.is_empty() {
+        edits.extend(beside_own(pieces, &conditions.join(&b" AND "[..])));
+    }
+    Some(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
+}
+
+/// What stands for a column. It has its table's name, since the views' tables may have more columns than they show.
+fn column(facts: &Facts, views: &[(usize, Written)], parts: &[&str]) -> Option<Vec<u8>> {
+    let bound = facts.column(0, parts)?;
+    if let Some((_, view)) = views.iter().find(|(instance, _)| *instance == bound.instance) {
+        return Some(view.columns.get(bound.column)?.as_key());
+    }
+    let table = (parts.len() == 1).then_some(facts.instances[bound.instance].name.as_str());
+    let parts: Vec<_> = table.iter().chain(parts).map(|part| quote_identifier(part)).collect();
+    Some(parts.join(".").into_bytes())
+}
