@@ -65,14 +65,12 @@ async fn a_view_never_reads_a_temporary_table() -> Result<()> {
     ];
     sql::run(&mut client, &made).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
-    for (before, query) in [
-        ("DO 0", "SELECT COUNT(*) FROM big JOIN t ON t.id > big.id"),
-        ("BEGIN", "SELECT COUNT(*) FROM big"),
-    ] {
-        sql::run(&mut client, &[before]).await?;
-        let error = client.query_drop(query).await.err().context("an answer")?.to_string();
-        ensure!(error.contains("behind a temporary table"), "{error}");
-    }
+    let joined = "SELECT COUNT(*) FROM big JOIN t ON t.id > big.id";
+    ensure!(sql::value(&mut client, joined).await? == "3", "rows beside the temporary one");
+    sql::run(&mut client, &["BEGIN"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "in a transaction");
+    let error = client.query_drop("DELETE FROM big").await.err().context("a change")?.to_string();
+    ensure!(error.contains("behind a temporary table"), "{error}");
     sql::run(&mut client, &["ALTER TABLE t RENAME TO other"]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
     Ok(())
