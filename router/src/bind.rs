@@ -22,6 +22,7 @@ use crate::{
     word::Marks,
 };
 use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind};
+use smallvec::SmallVec;
 use sqlparser::ast::{
     Expr, FromTable, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select, SetExpr,
     Statement, TableFactor, TableObject, TableWithJoins, Visit, Visitor,
@@ -197,8 +198,8 @@ pub(crate) fn bind(
         catalog,
         database,
         facts: Facts::default(),
-        stack: Vec::new(),
-        firsts: Vec::new(),
+        stack: SmallVec::new(),
+        firsts: SmallVec::new(),
         cte_names: BTreeSet::new(),
         bound_names: BTreeSet::new(),
     };
@@ -228,9 +229,9 @@ struct Binder<'a> {
     database: Option<&'a str>,
     facts: Facts,
     /// Scopes that names are looked up in, innermost last.
-    stack: Vec<Option<usize>>,
+    stack: SmallVec<[Option<usize>; 4]>,
     /// For each derived table around, the first scope inside.
-    firsts: Vec<usize>,
+    firsts: SmallVec<[usize; 4]>,
     cte_names: BTreeSet<String>,
     /// Pieces at which a bound table's name starts.
     bound_names: BTreeSet<usize>,

@@ -7,6 +7,7 @@ use crate::{
     lexer::TokenKind,
     parse::{Pieces, piece_of},
 };
+use smallvec::SmallVec;
 use sqlparser::ast::{BinaryOperator, Expr, ObjectName, UnaryOperator};
 use std::ops::Range;
 
@@ -227,18 +228,21 @@ fn key_slots(facts: &Facts, left: BoundColumn, right: BoundColumn) -> Option<(Ke
 }
 
 /// The terms of a condition that all must be true.
-pub(crate) fn and_terms(condition: &Expr) -> Vec<&Expr> {
+pub(crate) fn and_terms(condition: &Expr) -> Terms<'_> {
     flatten(condition, &BinaryOperator::And)
 }
 
 /// The terms of a condition of which one must be true.
-pub(crate) fn or_terms(condition: &Expr) -> Vec<&Expr> {
+pub(crate) fn or_terms(condition: &Expr) -> Terms<'_> {
     flatten(condition, &BinaryOperator::Or)
 }
 
-fn flatten<'e>(condition: &'e Expr, operator: &BinaryOperator) -> Vec<&'e Expr> {
-    let mut terms = Vec::new();
-    let mut open = vec![condition];
+/// The operands of one operator.
+pub(crate) type Terms<'e> = SmallVec<[&'e Expr; 4]>;
+
+fn flatten<'e>(condition: &'e Expr, operator: &BinaryOperator) -> Terms<'e> {
+    let mut terms = Terms::new();
+    let mut open = Terms::from_slice(&[condition]);
     while let Some(expr) = open.pop() {
         match expr {
             Expr::BinaryOp { left, op, right } if op == operator => {
@@ -319,7 +323,7 @@ impl Reader<'_> {
     }
 
     /// What a term says about key columns: one fact, or several for a row constructor.
-    fn predicates(&self, term: &Expr) -> Vec<(KeySlot, Predicate)> {
+    fn predicates(&self, term: &Expr) -> SmallVec<[(KeySlot, Predicate); 1]> {
         if let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = term
             && let (Expr::Tuple(left), Expr::Tuple(right)) = (bare(left), bare(right))
             && left.len() == right.len()

@@ -27,9 +27,6 @@ pub(crate) fn recognise(
     database: Option<&str>,
     catalog: &Catalog,
 ) -> Result<Plan, Refusal> {
-    if tokens.has_encoded_names() {
-        return Err(Refusal::of_encoded_name());
-    }
     if let Some(filled) = filled::recognise(tokens, database)? {
         check_databases(&filled.kind)?;
         if let DdlKind::CreateTableAs { query, .. } = &filled.kind {

@@ -3,8 +3,8 @@
 
 use crate::plan::{
     Affected, Among, BitFold, ColumnRef, Compute, Ddl, InsertId, Merge, MergeFunction, OrderKey,
-    Plan, Portion, Refusal, Rehearsal, Scatter, ShardSql, ShardStatement, Single, SortColumn,
-    TableName, Target, Traits, Whole, Write,
+    Plan, Portion, Refusal, Rehearsal, Scatter, SessionStatement, ShardSql, ShardStatement, Single,
+    SortColumn, TableName, Target, Traits, Whole, Write,
 };
 use std::fmt::{self, Display, Formatter};
 
@@ -17,6 +17,10 @@ impl Display for Plan {
             Self::Write(write) => write.fmt(f),
             Self::Rehearse(rehearsal) => rehearsal.fmt(f),
             Self::Ddl(ddl) => ddl.fmt(f),
+            Self::Session(SessionStatement::ShowWhere { show, condition }) => {
+                let [show, condition] = [show, condition].map(|text| String::from_utf8_lossy(text));
+                write!(f, "session: of the rows of {show}, those with {condition}")
+            }
             Self::Session(statement) => write!(f, "session: {statement:?}"),
             Self::Refuse(refusal) => refusal.fmt(f),
         }

@@ -4,13 +4,17 @@
 //! What sqlparser would misread is replaced or taken out before it sees it; what cannot
 //! be made right is "not understood".
 
+mod arguments;
+
 use crate::{dialect::ServerDialect, lexer::TokenKind, places, planner::sequence, word::Marks};
+use smallvec::SmallVec;
 use sqlparser::{
     ast::Statement,
     keywords::Keyword,
     parser::Parser,
     tokenizer::{Location, Span as TreeSpan, Token, TokenWithSpan, Word},
 };
+use std::ops::Range;
 
 pub(crate) use crate::pieces::Pieces;
 
@@ -85,7 +89,7 @@ fn check_size(pieces: &Pieces<'_>) -> Result<(), NotUnderstood> {
     if pieces.len() > TOKENS_MAX {
         return refuse("too many tokens");
     }
-    let mut operators = vec![0usize];
+    let mut operators = SmallVec::<[usize; 8]>::from_slice(&[0]);
     for piece in pieces.iter() {
         match piece.kind {
             TokenKind::LeftParen => {
@@ -122,8 +126,15 @@ fn check_size(pieces: &Pieces<'_>) -> Result<(), NotUnderstood> {
 fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood> {
     let mut tokens = Vec::with_capacity(pieces.len());
     let mut lists = JoinLists::new(pieces);
-    let mut index = 0;
+    let (mut index, mut left_out) = (0, Vec::<Range<usize>>::new());
     while index < pieces.len() {
+        if let Some(range) = left_out.pop_if(|range| range.start <= index) {
+            index = index.max(range.end);
+            continue;
+        }
+        if pieces.is_marked(index, Marks::SKIPPED) {
+            left_out.extend(arguments::left_out(pieces, index));
+        }
         let skipped = skipped(pieces, index);
         if skipped > 0 {
             index += skipped;
@@ -171,6 +182,15 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
     if pieces.is_any_word(index, SIDES) && pieces.is_word(index + 1, "FROM") {
         return Some((vec![word(pieces, index)?, unknown()], index + 1));
     }
+    if pieces.are_words(index, &["SOUNDS", "LIKE"]) {
+        return Some((vec![Token::make_keyword("REGEXP")], index + 2));
+    }
+    if pieces.is_word(index, "INTERVAL") && pieces.is(index + 1, TokenKind::LeftParen) {
+        // With several values it is a function.
+        let inside = index + 2..pieces.behind_parenthesis(index + 1) - 1;
+        let name = Token::make_word("INTERVAL", Some('`'));
+        return (pieces.split_commas(inside).len() > 1).then(|| (vec![name], index + 1));
+    }
     // A derived table of which nothing is known.
     let end = json_table(pieces, index)?;
     let [select, null] = ["SELECT", "NULL"].map(Token::make_keyword);
@@ -207,12 +227,12 @@ fn returning_first(pieces: &Pieces<'_>, tokens: &mut [TokenWithSpan]) {
 /// `a LEFT JOIN (b, c)`.
 struct JoinLists {
     /// For each open parenthesis, and the statement itself, whether commas join.
-    open: Vec<bool>,
+    open: SmallVec<[bool; 16]>,
 }
 
 impl JoinLists {
     fn new(pieces: &Pieces<'_>) -> Self {
-        Self { open: vec![pieces.is_word(0, "UPDATE")] }
+        Self { open: SmallVec::from_slice(&[pieces.is_word(0, "UPDATE")]) }
     }
 
     fn joins(&mut self, pieces: &Pieces<'_>, index: usize) -> bool {
@@ -311,7 +331,7 @@ const SIDES: &[&str] = &["BOTH", "LEADING", "TRAILING"];
 
 /// Words that sqlparser must see as others.
 pub(crate) const RENAMED_WORDS: &[&[&str]] =
-    &[&["MOD", "DISTINCTROW"], COMPOUND_UNITS, NOT_KEYWORDS, SIDES];
+    &[&["MOD", "DISTINCTROW", "SOUNDS", "INTERVAL"], COMPOUND_UNITS, NOT_KEYWORDS, SIDES];
 
 fn tree_token(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
     let piece = pieces.get(index)?;
@@ -366,15 +386,20 @@ fn tree_token(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
 }
 
 fn word(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
+    let piece = pieces.get(index)?;
+    let plain =
+        |value| Some(Token::Word(Word { value, quote_style: None, keyword: piece.keyword }));
+    let is_qualified = index > 0 && pieces.is(index - 1, TokenKind::Dot);
+    if !is_qualified && is_reserved(piece.keyword) {
+        return plain(String::new());
+    }
     let text = std::str::from_utf8(pieces.text(index)).ok()?;
     let is = |word: &str| text.eq_ignore_ascii_case(word);
-    if index > 0 && pieces.is(index - 1, TokenKind::Dot) {
+    if is_qualified {
         return Some(Token::make_word(text, Some('`')));
     }
-    let piece = pieces.get(index)?;
     if !piece.marks.any(Marks::RENAMED) {
-        let value = if is_reserved(piece.keyword) { String::new() } else { text.to_owned() };
-        return Some(Token::Word(Word { value, quote_style: None, keyword: piece.keyword }));
+        return plain(text.to_owned());
     }
     if is("MOD") && ends_operand(pieces, index) {
         return Some(Token::Mod);
@@ -445,7 +470,7 @@ const MODIFIERS: &[&str] = &[
 
 /// Words with which something starts that sqlparser must not see.
 pub(crate) const SKIPPED_WORDS: &[&[&str]] =
-    &[MODIFIERS, &["LOCK", "FOR", "CHARACTER", "CHARSET", "INTO"]];
+    &[MODIFIERS, arguments::FUNCTIONS, &["LOCK", "FOR", "CHARACTER", "CHARSET", "INTO"]];
 
 /// How many pieces from `index` sqlparser must not see: modifiers, locking clauses, FOR SYSTEM_TIME, INTO.
 fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {

@@ -2,7 +2,7 @@
 //! Texts of one fingerprint have the same pieces, so places in a plan are piece numbers.
 
 use crate::{
-    lexer::{Lexer, Span, SqlMode, TokenKind, Tokens, token::is_encoded_name},
+    lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
     word::{self, Marks},
 };
 use sqlparser::keywords::Keyword;
@@ -139,13 +139,6 @@ impl<'a> Pieces<'a> {
     /// Whether these words stand at `index` and after.
     pub(crate) fn are_words(&self, index: usize, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(offset, word)| self.is_word(index + offset, word))
-    }
-
-    /// Whether a name has letters in a character set that is not understood.
-    pub(crate) fn has_encoded_names(&self) -> bool {
-        !self.mode.utf8
-            && !self.sql.is_ascii()
-            && self.list.iter().any(|piece| is_encoded_name(piece.kind, piece.span.of(self.sql)))
     }
 
     /// The identifier at `index`, unquoted.

@@ -105,6 +105,8 @@ pub struct Traits {
     pub locks_names: bool,
     /// It inserts one row or fails, so that the server's insert id is the value that it is sent.
     pub inserts_one_row: bool,
+    /// Rows that its OFFSET passes over, which FOUND_ROWS() counts too.
+    pub offset: u32,
 }
 
 /// A read on several shards.
@@ -470,6 +472,8 @@ pub enum SessionStatement {
     Trigger(Box<TriggerStatement>),
     /// SHOW of definitions that are the cluster's own in part: any shard answers the text.
     ShowDefinitions(Shown),
+    /// `SHOW .. WHERE ..` whose condition no shard can apply by itself: the texts before and behind WHERE.
+    ShowWhere { show: Vec<u8>, condition: Vec<u8> },
     /// `CALL procedure(..)`.
     Call { name: TableName },
     /// A compound statement or SIGNAL that no procedure is around: a program of its own.

@@ -181,9 +181,9 @@ impl Context<'_> {
         if facts.lacks_database {
             return Err(Refusal::no_database());
         }
-        let is_encoded = |name: &str| !name.is_ascii();
-        if !self.pieces.mode.utf8
-            && facts.instances.iter().any(|one| is_encoded(&one.name) || is_encoded(&one.database))
+        // The session's database is written into the texts that shards get.
+        if !self.pieces.mode.utf8_names
+            && facts.instances.iter().any(|one| !one.database.is_ascii())
         {
             return Err(Refusal::of_encoded_name());
         }

@@ -8,6 +8,10 @@ pub const NOT_SUPPORTED: u16 = 1235;
 pub const OF_VIEW: u16 = 1356;
 /// Of a search that needs an [`Expansion`](crate::search::Expansion) first. Nor is this told.
 pub const OF_SEARCH: u16 = 1191;
+/// Of a statement whose plan holds its values, so that they have to stand in its text in the place of parameters. Nor this.
+pub const OF_PARAMETERS: u16 = 1210;
+/// Of a statement that has to be brought to UTF-8 first, for its names.
+pub const OF_NAMES: u16 = 1300;
 /// ER_PARSE_ERROR.
 pub const PARSE_ERROR: u16 = 1064;
 /// ER_NO_DB_ERROR.
@@ -26,12 +30,22 @@ impl Refusal {
         self.code == NOT_SUPPORTED
     }
 
-    /// A table's name is in a character set that is not understood: looked up in the catalog it would be another one.
+    /// A name is in a character set that is not understood: looked up in the catalog it would be another one.
     pub(crate) fn of_encoded_name() -> Self {
-        Self::not_supported(
-            "a name has other characters than ASCII, and the session's character set is not UTF-8",
-            "SET NAMES utf8mb4, or use names in ASCII",
-        )
+        Self {
+            code: OF_NAMES,
+            reason: "a name has other characters than ASCII, and the session's character set is not UTF-8".into(),
+            hint: "SET NAMES utf8mb4, or use names in ASCII".into(),
+        }
+    }
+
+    /// A `?` stands where a value is needed for the plan.
+    pub(crate) fn of_parameters() -> Self {
+        Self {
+            code: OF_PARAMETERS,
+            reason: "a parameter (?) stands in a statement that is not prepared".into(),
+            hint: "prepare it, or write the value into its text".into(),
+        }
     }
 
     /// The view's SELECT has to stand in the statement.

@@ -103,6 +103,12 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
             hint: "SHOW VARIABLES lists those that there are".into(),
         });
     }
+    if last.eq_ignore_ascii_case("pseudo_thread_id") {
+        return Err(Refusal::not_supported(
+            "pseudo_thread_id would hide the temporary tables that rows of several shards are brought to",
+            "leave it as it is",
+        ));
+    }
     if BINLOG_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(last)) {
         return Err(Refusal::not_supported(
             format!(
@@ -159,7 +165,7 @@ mod tests {
 
     #[test]
     fn variables_of_the_binlog_are_refused_by_any_spelling() {
-        for name in ["sql_log_bin", "SQL_LOG_BIN", "session.binlog_format", "binlog_row_image"] {
+        for name in ["sql_log_bin", "SQL_LOG_BIN", "session.binlog_format", "pseudo_thread_id"] {
             assert_eq!(variable(name).unwrap_err().code, crate::refusal::NOT_SUPPORTED, "{name}");
         }
         assert_eq!(variable("sql_lög_bin").unwrap_err().code, UNKNOWN_VARIABLE);

@@ -398,6 +398,8 @@ impl Asked<'_> {
             SessionStatement::ExplainSharding { statement } => {
                 self.of_text(sql.get(statement.clone()).unwrap_or_default())?;
             }
+            // The condition is looked at when it runs, as a query.
+            SessionStatement::ShowWhere { show, .. } => self.of_text(show)?,
             SessionStatement::ShowCreateTable { table } => self.any(&table.database),
             SessionStatement::Temporary(statement) => {
                 if let TemporaryTable::Create { table, filled, .. } = &**statement {

@@ -18,6 +18,9 @@ use crate::{
 use shardline_model::catalog::Catalog;
 use std::sync::Arc;
 
+/// Statements that servers prepare with parameters, and whose plans hold their values.
+const HOLD_VALUES: [&str; 7] = ["SET", "SHOW", "KILL", "ANALYZE", "CREATE", "ALTER", "DROP"];
+
 /// Limits of a router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouterConfig {
@@ -132,6 +135,12 @@ fn plan(
             "send them one by one, or turn multi-statements on in the driver",
         ));
     }
+    if tokens.has_encoded_names() {
+        return Err(Refusal::of_encoded_name());
+    }
+    if digest.parameters > 0 && HOLD_VALUES.iter().any(|verb| tokens.is_keyword(0, verb)) {
+        return Err(Refusal::of_parameters());
+    }
     reserved::names(&tokens)?;
     let plan = match session::recognise(&tokens, view.database)? {
         Recognised::Statement => {
@@ -140,15 +149,9 @@ fn plan(
             return Ok((template, keep));
         }
         Recognised::Plan(plan) => plan,
-        Recognised::Ddl => {
-            if digest.parameters > 0 {
-                return Err(Refusal::not_supported(
-                    "a parameter (?) stands in a schema change",
-                    "write the value into the statement's text",
-                ));
-            }
-            ddl::recognise(&tokens, view.database, catalog)?
-        }
+        // Definitions are read from the servers, and sent to them again.
+        Recognised::Ddl if !view.sql_mode.utf8_names => return Err(Refusal::of_encoded_name()),
+        Recognised::Ddl => ddl::recognise(&tokens, view.database, catalog)?,
         Recognised::Prefixed { prefix, statement } => {
             return prefixed(&tokens, prefix, statement, view, catalog).map(
                 |(plan, touches, waits)| (fixed(plan, touches, digest).waiting(waits), false),
@@ -184,7 +187,6 @@ fn prefixed(
         true => single_shard(tokens, statement, view, catalog),
         false => Ok(None),
     };
-    let has_parameters = tokens.iter().any(|token| token.kind == TokenKind::Parameter);
     match (found, prefix) {
         (Ok(Some((mut single, mut touches, mut waits))), _) => {
             if prefix == Prefix::Explain {
@@ -200,19 +202,17 @@ fn prefixed(
             Ok((Plan::Single(single), touches, waits))
         }
         (_, Prefix::Explain) => Ok((session::any_shard(true), Touches::default(), Waits::new())),
-        (_, Prefix::Set) if !has_parameters => {
+        (_, Prefix::Set) => {
             let plan = session::set::for_statement(tokens, statement)?;
             Ok((plan, Touches::default(), Waits::new()))
         }
-        (Err(refusal), Prefix::Analyze | Prefix::Set) => Err(refusal),
-        (Ok(None), Prefix::Analyze)
-            if tokens.is_keyword(statement, "SELECT") && !has_parameters =>
-        {
+        (Err(refusal), Prefix::Analyze) => Err(refusal),
+        (Ok(None), Prefix::Analyze) if tokens.is_keyword(statement, "SELECT") => {
             Ok((session::any_shard(true), Touches::default(), Waits::new()))
         }
-        (Ok(None), Prefix::Analyze | Prefix::Set) => Err(Refusal::not_supported(
-            "ANALYZE of a change, and SET STATEMENT with parameters (?), need a statement that one shard runs as it is written",
-            "use EXPLAIN SHARDING, or SET SESSION before the statement",
+        (Ok(None), Prefix::Analyze) => Err(Refusal::not_supported(
+            "ANALYZE of a change needs a statement that one shard runs as it is written",
+            "use EXPLAIN SHARDING",
         )),
     }
 }

@@ -355,6 +355,9 @@ impl Template {
             Form::Fixed(fixed) => {
                 editor.plan_single(fixed.target, fixed.traits, fixed.insert_id(&values))
             }
+            Form::Read(form) if form.offset.is_some() => {
+                self.bind_page(form, input, values, &editor)
+            }
             Form::Read(form) => self.bind_read(form, input, values, &editor),
             Form::Modify(form) => self.bind_modify(form, input, values, &editor),
             Form::Insert(form) => self.bind_insert(form, input, &values, &editor),
@@ -455,15 +458,11 @@ impl Template {
             Affected::Copies => format!("broadcast table {} has a copy on every shard", form.table),
         };
         Ok(Plan::Write(Write {
-            parts: parts(shards, &form.strangers, text),
             opens_no_snapshot: form.traits.opens_no_snapshot,
             affected,
-            insert_id: InsertId::None,
             reason,
-            load: None,
-            indexes: Vec::new(),
-            taken: None,
             follows,
+            ..Write::step(parts(shards, &form.strangers, text))
         }))
     }
 }

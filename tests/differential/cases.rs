@@ -48,6 +48,9 @@ const FILES: &[(&str, &str)] = &[
     ("triggers", include_str!("cases/triggers.sql")),
     ("charsets", include_str!("cases/charsets.sql")),
     ("errors", include_str!("cases/errors.sql")),
+    ("conditions", include_str!("cases/conditions.sql")),
+    ("shown", include_str!("cases/shown.sql")),
+    ("names", include_str!("cases/names.sql")),
 ];
 
 /// How a statement is compared.

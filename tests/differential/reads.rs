@@ -22,6 +22,7 @@ const SESSIONS: &[&[&str]] = &[
     &["SET character_set_results = NULL"],
     &["SET sql_mode = 'PAD_CHAR_TO_FULL_LENGTH'"],
     &["SET SESSION sql_select_limit = 7, div_precision_increment = 8"],
+    &["SET NAMES utf8mb3 COLLATE utf8mb3_unicode_ci"],
 ];
 
 /// How many of a hundred statements have several levels or need rows in one place.

@@ -27,7 +27,7 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
     sql::run(&mut here, &first).await?;
 
     for counted in
-        ["SELECT COUNT(*) INTO @n FROM t", "SELECT ((SELECT COUNT(*) FROM t)) LIMIT 1 INTO @n"]
+        ["SELECT COUNT(*) INTO @n FROM t", "SELECT ((SELECT COUNT(*) FROM t)) INTO @n LIMIT 1"]
     {
         let plan =
             sql::rows(&mut here, &format!("EXPLAIN SHARDING {counted}")).await?.concat().concat();

@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
+use mysql_async::{Row, Value, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Server, server, sql};
 use shardline_wire::{
     Capabilities, OkPacket, Status,
@@ -205,5 +206,41 @@ async fn many_rows_of_parameters_are_one_command() -> Result<()> {
     let one = sql::rows(&mut server.connect().await?, kept).await?;
     let all = sql::rows(&mut cluster.connect(0).await?, kept).await?;
     ensure!(one == all && one.len() == 4, "one server: {one:?}, the cluster: {all:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_of_the_session_take_parameters() -> Result<()> {
+    let (server, cluster, _) = both().await?;
+    let mut said = Vec::new();
+    for mut client in [server.connect().await?, cluster.connect(0).await?] {
+        sql::run(&mut client, &["USE p", "INSERT INTO t (id) VALUES (1), (2), (3), (4)"]).await?;
+        client.exec_drop("SET @a = ?, @b = ?, time_zone = ?", ("it's \\", 2.5, "+02:00")).await?;
+        client.exec_drop("CREATE TABLE copy AS SELECT id FROM t WHERE id > ?", (1,)).await?;
+        let mut rows = Vec::new();
+        for (query, value) in [
+            ("SELECT @a, @b + ?, @@time_zone, COUNT(*) FROM copy", "1"),
+            (
+                "SET STATEMENT max_statement_time = 60 FOR SELECT id FROM t WHERE id > ? ORDER BY 1",
+                "2",
+            ),
+            ("SHOW COLUMNS FROM t WHERE Field = ?", "v"),
+            ("SHOW STATUS WHERE Variable_name IN (?, 'Compression')", "Ssl_version"),
+        ] {
+            let found: Vec<Row> = client.exec(query, (value,)).await.context(query)?;
+            ensure!(!found.is_empty(), "{query}");
+            rows.extend(found.into_iter().map(Row::unwrap));
+        }
+        let status: Option<Row> =
+            client.exec_first("SHOW TABLE STATUS WHERE Name = ?", ("t",)).await?;
+        let made: Option<Value> = status.and_then(|row| row.get("Create_time"));
+        ensure!(matches!(made, Some(Value::Date(2000.., ..))), "{made:?}");
+        // The statement is brought to UTF-8 for its names, and its values stay what they were.
+        sql::run(&mut client, &["SET NAMES latin1", "CREATE VIEW `é` AS SELECT id FROM t"]).await?;
+        let found: Vec<Row> = client.exec("SELECT HEX(?), SUM(id) FROM `é`", ("ü",)).await?;
+        rows.extend(found.into_iter().map(Row::unwrap));
+        said.push(rows);
+    }
+    ensure!(said[0] == said[1], "{:?} {:?}", said[0], said[1]);
     Ok(())
 }

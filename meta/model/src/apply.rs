@@ -22,6 +22,7 @@ use crate::{
     declared::{TableDefinition, TableSharding},
     guard::{Guard, GuardState},
     id::{Epoch, GroupId, ShardId, TableId},
+    key::KeyType,
     lookup,
     reshard::Reshard,
     rights::GRANTS_MAX,
@@ -379,6 +380,7 @@ impl Catalog {
                 let table = format!("{}.{}", colocate.database, colocate.table);
                 return Err(ChangeError::TableMoves { table, job: one.job });
             }
+            self.widen_group(group, &key_types);
             return Ok(Sharding { group, key_columns });
         }
         let placement = validate::placement(self, table, &key_types, declared)?;
@@ -386,6 +388,16 @@ impl Catalog {
         let id = GroupId(self.last_ids.group);
         self.groups.insert(id, Arc::new(ColocationGroup { id, key_types, placement }));
         Ok(Sharding { group: id, key_columns })
+    }
+
+    /// Moves read the keys of all tables of a group by the group's types, so these hold them all.
+    fn widen_group(&mut self, group: GroupId, key_types: &[KeyType]) {
+        let Some(group) = self.groups.get_mut(&group) else { return };
+        let pairs = group.key_types.iter().zip(key_types);
+        let wide: Vec<KeyType> = pairs.map(|(own, other)| own.covering(other)).collect();
+        if wide != group.key_types {
+            Arc::make_mut(group).key_types = wide;
+        }
     }
 
     fn replace_table(&mut self, change: &Change) -> Result<(), ChangeError> {
@@ -422,6 +434,9 @@ impl Catalog {
             validate::key_types_stay(self, &table, &names)?;
         }
         self.check_indexed_columns(&old, columns, &table)?;
+        if let (Some(sharding), Ok(key_types)) = (table.sharding(), table.key_types()) {
+            self.widen_group(sharding.group, &key_types);
+        }
         self.database_mut(database)?.tables.insert(name.clone(), Arc::new(table));
         Ok(())
     }

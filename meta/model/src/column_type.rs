@@ -6,6 +6,7 @@ use crate::{
     collation,
     key::{BINARY_BYTES_MAX, DECIMAL_DIGITS_MAX, KeyCollation, KeyType, TEXT_CHARS_MAX, YEAR_MIN},
 };
+use smallvec::SmallVec;
 
 /// Why a column cannot be a shard key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,7 +48,9 @@ impl KeyType {
             "mediumint" => Ok(integer(24, unsigned)),
             "int" | "integer" => Ok(integer(32, unsigned)),
             "bigint" => Ok(integer(64, unsigned)),
-            "year" if parsed.numbers != [2] => Ok(KeyType::Integer { min: YEAR_MIN, max: 2_155 }),
+            "year" if parsed.numbers[..] != [2] => {
+                Ok(KeyType::Integer { min: YEAR_MIN, max: 2_155 })
+            }
             "decimal" | "numeric" => {
                 decimal(&parsed, unsigned).or_else(|(reason, fix)| refuse(reason, fix))
             }
@@ -147,7 +150,7 @@ struct TypeText<'a> {
     /// `bigint`, `varchar` ...
     name: &'a str,
     /// What stands in the parentheses; empty when that is not numbers.
-    numbers: Vec<u32>,
+    numbers: SmallVec<[u32; 2]>,
     /// What follows: `unsigned zerofill`.
     attributes: &'a str,
 }

@@ -71,8 +71,8 @@ pub const BINARY_BYTES_MAX: u32 = 3_072;
 /// another year than they say. No other integer type starts above zero.
 pub(crate) const YEAR_MIN: i128 = 1_901;
 
-/// The character set of a text key column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// The character set of a text key column; each has the characters of those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum KeyCharset {
     /// `ascii`.
     Ascii,
@@ -220,6 +220,35 @@ impl KeyType {
                 _,
             ) => false,
         }
+    }
+
+    /// A type that holds the values of this one and of one that [colocates](Self::colocates_with) with it.
+    pub fn covering(&self, other: &KeyType) -> KeyType {
+        let mut wide = self.clone();
+        match (&mut wide, other) {
+            (KeyType::Integer { min, max }, KeyType::Integer { min: low, max: high }) => {
+                (*min, *max) = ((*min).min(*low), (*max).max(*high));
+            }
+            (
+                KeyType::Decimal { precision, unsigned, .. },
+                KeyType::Decimal { precision: digits, unsigned: has_no_sign, .. },
+            ) => (*precision, *unsigned) = ((*precision).max(*digits), *unsigned && *has_no_sign),
+            (
+                KeyType::Text { charset, chars_max, .. },
+                KeyType::Text { charset: letters, chars_max: length, .. },
+            ) => (*charset, *chars_max) = ((*charset).max(*letters), (*chars_max).max(*length)),
+            (KeyType::Binary { bytes_max, .. }, KeyType::Binary { bytes_max: length, .. }) => {
+                *bytes_max = (*bytes_max).max(*length);
+            }
+            _ => {}
+        }
+        wide
+    }
+
+    /// Whether every value of a column stays as it is when the column gets the type `new`.
+    pub fn fits_into(&self, new: &KeyType) -> bool {
+        let is_padded = |one: &KeyType| matches!(one, KeyType::Text { padded_char: true, .. });
+        self.colocates_with(new) && new.covering(self) == *new && is_padded(self) == is_padded(new)
     }
 
     /// Whether `part` is a value that a column of this type can hold, in canonical form.

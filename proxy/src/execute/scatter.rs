@@ -198,7 +198,7 @@ impl Session {
                 self.client.flush(&self.registration.kill).await?;
             }
         }
-        self.values.found_rows = rows_sent;
+        self.values.found_rows = merger.rows_passed() + rows_sent;
         self.values.row_count = -1;
         let warnings =
             sources.all.iter().map(|source| source.warnings).fold(0, u16::saturating_add);

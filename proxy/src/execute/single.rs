@@ -331,7 +331,9 @@ impl Session {
         forwarded: Forwarded,
     ) -> Result<(), Failure> {
         let failed = forwarded.end.kind == EndKind::Err;
+        let end = forwarded.end;
         let deadlocked = self.tell(&mut connection, run, forwarded).await?;
+        self.count_passed(&mut connection, run.traits, &end).await;
         if run.traits.assigns_variables && failed {
             connection
                 .note_applied(self.unsure_of_variables(self.state.clone(), run.outgoing.sql()));
@@ -369,7 +371,7 @@ impl Session {
         if let (Some(payload), false) = (forwarded.held, deadlocked) {
             self.send_end(connection, run, &end, &payload).await?;
         }
-        self.note_result(run.insert_id, &end);
+        self.note_result(run.insert_id, run.traits.offset, &end);
         if let Some(warnings) = forwarded.warnings {
             self.diagnostics.extend(warnings);
         } else if end.warnings > 0 && !failed {
@@ -424,12 +426,12 @@ impl Session {
     }
 
     /// What FOUND_ROWS(), ROW_COUNT() and LAST_INSERT_ID() say after the statement.
-    pub(crate) fn note_result(&mut self, insert_id: InsertId, end: &End) {
+    pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &End) {
         match end.kind {
             EndKind::Err => self.values.row_count = -1,
             EndKind::RowsEnd => {
                 self.values.row_count = -1;
-                self.values.found_rows = end.rows;
+                self.values.found_rows = end.rows + if end.rows > 0 { offset.into() } else { 0 };
             }
             EndKind::Ok => self.values.row_count = end.affected_rows as i64,
         }
@@ -467,6 +469,22 @@ impl Session {
         }
     }
 
+    /// Asks how many rows there were, where an OFFSET has passed over all of them. The client has its answer already.
+    pub(crate) async fn count_passed(
+        &mut self,
+        connection: &mut BackendConnection,
+        traits: Traits,
+        end: &End,
+    ) {
+        // With SQL_CALC_FOUND_ROWS it is asked anyway, and can be asked once.
+        if is_beyond_rows(traits.offset, end)
+            && !traits.assigns_variables
+            && let Err(error) = Box::pin(self.read_found_rows(connection)).await
+        {
+            tracing::debug!(%error, "cannot ask how many rows a query has found");
+        }
+    }
+
     /// Keeps a statement's warnings, which are on its connection. The client has its
     /// answer already.
     pub(crate) async fn fetch_warnings(&mut self, connection: &mut BackendConnection, count: u16) {
@@ -484,6 +502,11 @@ impl Session {
             }
         }
     }
+}
+
+/// Whether a query has shown no row, and may have found some before its OFFSET.
+pub(crate) fn is_beyond_rows(offset: u32, end: &End) -> bool {
+    offset > 0 && end.rows == 0 && end.kind == EndKind::RowsEnd
 }
 
 /// What follows when a response broke off: an error, if the client can still be told.

@@ -8,7 +8,7 @@ use crate::{
     session::{
         Position, Session,
         branches::{Entry, WatchFailure},
-        diagnostics::add_infos,
+        diagnostics::{add_infos, renumber},
         failure::{BackendFailure, Failure},
         transaction::{Access, Chain, Verb, rollback_to_sql, savepoint_sql},
     },
@@ -241,7 +241,11 @@ impl Session {
         if !portions.is_empty() {
             running = self.hand_out(running, &mut answered, portions).await?;
         }
-        let mut noted = false;
+        let numbers = |shard: ShardId| match portions.get(shard) {
+            Some(portion) => &portion.numbers[..],
+            None => plan.rows.get(&shard).map(Vec::as_slice).unwrap_or_default(),
+        };
+        let (mut noted, first) = (false, self.diagnostics.len());
         for Running { sql, mut connection, entry } in running {
             let answer = match self.read_entry(&mut connection, entry).await {
                 Err(failure) => Err(failure),
@@ -261,15 +265,15 @@ impl Session {
                 noted = true;
                 let before = self.diagnostics.len();
                 self.fetch_warnings(&mut connection, ok.warnings).await;
-                if let Some(portion) = portions.get(connection.shard()) {
-                    self.diagnostics.renumber(before, &portion.numbers);
-                }
+                self.diagnostics.renumber(before, numbers(connection.shard()));
             }
             if answer.is_ok() && plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
                 self.read_back_variables(&mut connection, sql).await?;
             }
             answered.push(Answered { sql, connection, answer });
         }
+        self.diagnostics.order_by_rows(first);
+        earliest_error_first(&mut answered, numbers);
         self.settle_parts(plan, answered, undone).await
     }
 
@@ -421,6 +425,18 @@ impl Session {
             }
         }
         status
+    }
+}
+
+/// One server stops at the first row that is wrong, and tells its number in the whole statement.
+fn earliest_error_first<'n>(answered: &mut [Answered<'_>], numbers: impl Fn(ShardId) -> &'n [u64]) {
+    let rows = answered.iter_mut().enumerate().filter_map(|(place, part)| {
+        let Err(BackendFailure::Told(error)) = &mut part.answer else { return None };
+        let numbers = numbers(part.connection.shard());
+        Some((renumber(&mut error.message, numbers).or(numbers.first().copied())?, place))
+    });
+    if let Some((_, place)) = rows.min() {
+        answered[..=place].rotate_right(1);
     }
 }
 

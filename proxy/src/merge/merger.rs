@@ -180,6 +180,11 @@ impl Merger {
         Ok(Step::Done)
     }
 
+    /// How many rows the plan's OFFSET has passed over.
+    pub fn rows_passed(&self) -> u64 {
+        self.plan.offset - self.skip
+    }
+
     fn source(&mut self, source: usize) -> Result<&mut Source, MergeError> {
         self.sources.get_mut(source).ok_or(MergeError::OutOfTurn { source_index: source })
     }

@@ -2,7 +2,7 @@
 
 mod roles;
 
-use super::{Session, answer::Table, diagnostics::Level, failure::Failure};
+use super::{Session, answer::Table, failure::Failure};
 use crate::{
     error::SqlError,
     users::{with_ed25519, with_password},
@@ -62,7 +62,7 @@ impl Session {
                 }
             }
             for (number, text) in notes {
-                self.diagnostics.push(Level::Note, number, text);
+                self.tell_note(number, text);
             }
             return Ok(());
         }

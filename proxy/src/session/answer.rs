@@ -1,7 +1,9 @@
 //! Results that the proxy makes itself, written in the text or the binary protocol.
 //! No I/O: packets are appended to a list of payloads.
 
+use crate::backend::TextResult;
 use bytes::{Bytes, BytesMut};
+use data_encoding::HEXUPPER;
 use shardline_model::pattern;
 use shardline_wire::{
     capability::Capabilities,
@@ -10,6 +12,7 @@ use shardline_wire::{
     response::{EofPacket, OkPacket, encode_rows_end},
     row::{BinaryColumn, put_binary, put_text},
     status::Status,
+    temporal::DateTime,
     value::{ColumnType, Value},
 };
 
@@ -29,6 +32,13 @@ pub(crate) struct Table {
     pub(crate) columns: Vec<ColumnDefinition>,
     /// The rows, one value for each column.
     pub(crate) rows: Vec<Vec<Option<Vec<u8>>>>,
+}
+
+impl From<TextResult> for Table {
+    fn from(TextResult { columns, rows }: TextResult) -> Self {
+        let row = |row: Vec<Option<Bytes>>| row.into_iter().map(|one| one.map(Vec::from)).collect();
+        Table { columns, rows: rows.into_iter().map(row).collect() }
+    }
 }
 
 impl Table {
@@ -65,6 +75,31 @@ impl Table {
     pub(crate) fn push<V: Into<Option<String>>>(&mut self, values: impl IntoIterator<Item = V>) {
         let row = values.into_iter().map(|value| value.into().map(String::into_bytes)).collect();
         self.rows.push(row);
+    }
+
+    /// The rows as a derived table, in parentheses. `text` makes a value of a text's hexadecimal digits, which mean the
+    /// same under every SQL mode.
+    pub(crate) fn as_derived(&self, text: impl Fn(&str) -> String) -> Vec<u8> {
+        let nothing = [vec![None; self.columns.len()]];
+        let rows = if self.rows.is_empty() { &nothing[..] } else { &self.rows[..] };
+        let select = |(number, row): (usize, &Vec<Option<Vec<u8>>>)| {
+            let items = self.columns.iter().zip(row).map(|(column, value)| {
+                let mut item = match value {
+                    None => b"NULL".to_vec(),
+                    Some(digits) if is_number(column.kind) => digits.clone(),
+                    Some(bytes) => text(&HEXUPPER.encode(bytes)).into_bytes(),
+                };
+                if number == 0 {
+                    let name: Vec<_> = column.name.split(|byte| *byte == b'`').collect();
+                    item.extend([b" AS `", &name.join(&b"``"[..])[..], b"`"].concat());
+                }
+                item
+            });
+            items.collect::<Vec<_>>().join(&b", "[..])
+        };
+        let selects: Vec<_> = rows.iter().enumerate().map(select).collect();
+        let end: &[u8] = if self.rows.is_empty() { b" LIMIT 0)" } else { b")" };
+        [b"(SELECT ", &selects.join(&b" UNION ALL SELECT "[..])[..], end].concat()
     }
 
     /// The payloads of the whole result.
@@ -126,13 +161,37 @@ fn binary_column(column: &ColumnDefinition) -> BinaryColumn {
     BinaryColumn { kind: column.kind, unsigned: column.unsigned() }
 }
 
+fn is_number(kind: ColumnType) -> bool {
+    use ColumnType::{Double, Long, LongLong, Short, Tiny};
+    matches!(kind, Tiny | Short | Long | LongLong | Double)
+}
+
+/// `YYYY-MM-DD HH:MM:SS`, with hundredths of a second or finer behind it.
+fn moment(text: &str) -> Option<DateTime> {
+    let part = |at: usize| text.get(at..at + 2)?.parse().ok();
+    let micros = format!("{:0<6}", text.get(20..).unwrap_or_default()).parse().ok()?;
+    let (year, month, day) = (text.get(..4)?.parse().ok()?, part(5)?, part(8)?);
+    Some(DateTime {
+        year,
+        month,
+        day,
+        hour: part(11)?,
+        minute: part(14)?,
+        second: part(17)?,
+        micros,
+    })
+}
+
 fn typed(value: &Option<Vec<u8>>, column: BinaryColumn) -> Value<'_> {
     let Some(text) = value else { return Value::Null };
     let number = std::str::from_utf8(text).unwrap_or_default();
     if column.kind == ColumnType::Double {
         return number.parse().map_or(Value::Null, Value::Double);
     }
-    if !matches!(column.kind, ColumnType::LongLong | ColumnType::Long) {
+    if matches!(column.kind, ColumnType::DateTime | ColumnType::Timestamp) {
+        return moment(number).map_or(Value::Null, Value::DateTime);
+    }
+    if !is_number(column.kind) {
         return Value::Bytes(text);
     }
     match number.parse::<u64>() {

@@ -1,12 +1,17 @@
 //! The character set that a client writes in.
 
-use super::Session;
+use super::{Session, failure::Failure};
 use crate::{
     error::SqlError,
     state::Names,
     wide::{Unreadable, Wide},
 };
-use shardline_router::router::check_charset;
+use data_encoding::HEXUPPER;
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
+    naming,
+    router::check_charset,
+};
 use shardline_wire::{
     command::Command,
     statement::{Parameter, ParameterType},
@@ -41,6 +46,42 @@ impl Session {
     /// After any of the character sets was set.
     pub(super) fn reads_utf8(&mut self) {
         self.mode.utf8 = self.wide.is_some() || self.state.names().are_utf8();
+        self.mode.utf8_names = self.state.names().client_is_utf8();
+    }
+
+    /// Does something with a statement in UTF-8 instead, of which servers are told: its names are those of the catalog then.
+    pub(super) async fn as_utf8<T>(
+        &mut self,
+        sql: &[u8],
+        with: impl AsyncFnOnce(&mut Self, &[u8]) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let own = self.state.names().clone();
+        let text = self.text_in_utf8(sql, own.client()).await?;
+        self.state.set_names(own.with_utf8_client());
+        self.reads_utf8();
+        let done = with(self, &text).await;
+        // Unless the statement has set others.
+        if *self.state.names() == own.with_utf8_client() {
+            self.state.set_names(own);
+            self.reads_utf8();
+        }
+        done
+    }
+
+    /// A statement in UTF-8. A server converts it, and makes sure that its strings will come back as they were.
+    async fn text_in_utf8(&mut self, sql: &[u8], charset: &str) -> Result<Vec<u8>, Failure> {
+        let sql = with_bytes_in_digits(sql, self.mode)?;
+        if sql.is_ascii() {
+            return Ok(sql);
+        }
+        let utf8 = format!("CONVERT(_{charset} x'{}' USING utf8mb4)", HEXUPPER.encode(&sql));
+        let asked = format!(
+            "SELECT CAST({utf8} AS BINARY), CAST(CONVERT({utf8} USING {charset}) AS BINARY) LIMIT 1"
+        );
+        match self.ask_any(asked.as_bytes()).await?.rows.pop().as_deref() {
+            Some([Some(text), Some(back)]) if *back == sql => Ok(text.to_vec()),
+            _ => Err(SqlError::invalid_characters(charset).into()),
+        }
     }
 
     /// A command with its text in UTF-8.
@@ -66,6 +107,23 @@ impl Session {
             Err(Unreadable::Statement(error)) => Err(SqlError::refused(&error.into())),
         }
     }
+}
+
+/// A statement whose strings behind the name of a character set are hexadecimal: no conversion is to change their bytes.
+fn with_bytes_in_digits(sql: &[u8], mode: SqlMode) -> Result<Vec<u8>, SqlError> {
+    let tokens = Lexer::tokenize(sql, mode).map_err(|error| SqlError::refused(&error.into()))?;
+    let edit = |index: usize| {
+        let text = Some(tokens.text(index)).filter(|text| !text.is_ascii())?;
+        let is_introduced = index > 0 && tokens.kind(index - 1) == Some(TokenKind::Introducer);
+        let (charset, string) = match tokens.kind(index)? {
+            TokenKind::String if is_introduced => ("", text),
+            TokenKind::NationalString => ("_utf8mb3", &text[1..]),
+            _ => return None,
+        };
+        let digits = HEXUPPER.encode(&unquote(string, mode));
+        Some((tokens[index].span.range(), format!("{charset} x'{digits}'").into_bytes()))
+    };
+    Ok(naming::replaced(sql, mode, (0..tokens.len()).filter_map(edit).collect()))
 }
 
 /// The texts among parameters, in UTF-8; None for what is as it is.

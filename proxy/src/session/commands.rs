@@ -57,9 +57,7 @@ impl Session {
             Command::Query(sql) => self.text(sql, Position::Only).await,
             Command::StmtPrepare(sql) => {
                 self.registration.begin("Prepare", sql, now);
-                if !super::diagnostics::are_counted(sql) {
-                    self.diagnostics.clear();
-                }
+                self.diagnostics.begin(sql, self.mode);
                 self.prepare(sql).await
             }
             Command::StmtExecute { statement_id, payload } => {

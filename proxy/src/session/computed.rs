@@ -5,7 +5,6 @@ use super::{
     failure::Failure,
     procedure::{Stopped, convert::Cell},
     statement::{Statement, single_run},
-    system_tables,
     transaction::{Chain, Verb},
     trigger,
     written::Note,
@@ -51,6 +50,17 @@ async fn number(
 }
 
 impl Session {
+    /// Keeps what FOUND_ROWS() says on a connection.
+    pub(crate) async fn read_found_rows(
+        &mut self,
+        connection: &mut BackendConnection,
+    ) -> Result<(), BackendError> {
+        if let Some(found) = number(connection, b"SELECT FOUND_ROWS() LIMIT 1").await? {
+            self.values.found_rows = found;
+        }
+        Ok(())
+    }
+
     /// Keeps what FOUND_ROWS() and LAST_INSERT_ID() say where the connection alone knows it.
     pub(super) async fn read_back_numbers(
         &mut self,
@@ -60,10 +70,8 @@ impl Session {
         let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
         // Where no row was found it was not set. What DO has set came in its OK packet.
         let has_rows = self.values.found_rows > 0;
-        if has(COUNTS_FOUND_ROWS)
-            && let Some(found) = number(connection, b"SELECT FOUND_ROWS() LIMIT 1").await?
-        {
-            self.values.found_rows = found;
+        if has(COUNTS_FOUND_ROWS) {
+            self.read_found_rows(connection).await?;
         }
         if has(INSERT_ID_VARIABLE.as_bytes()) {
             let taken = format!("SELECT {INSERT_ID_VARIABLE}|0 LIMIT 1");
@@ -189,7 +197,7 @@ impl Session {
         shards: Vec<ShardId>,
     ) -> Result<(), Failure> {
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
-        let edited = match system_tables::is_asked(&plan.statement, statement.sql) {
+        let edited = match self.asks_of_server(&plan.statement, statement.sql) {
             true => Box::pin(self.as_one_server(&plan.statement, statement.sql)).await?,
             false => None,
         };

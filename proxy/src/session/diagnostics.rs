@@ -3,12 +3,32 @@
 use super::answer::Table;
 use crate::{backend::TextResult, error::SqlError};
 use bytes::Bytes;
+use shardline_router::lexer::{Lexer, SqlMode};
 use shardline_wire::value::ColumnType;
 
 /// The query by which a shard's warnings are fetched.
 pub(crate) const WARNINGS_SQL: &[u8] = b"SHOW WARNINGS";
-/// Conditions kept for one statement, as `max_error_count` of the servers.
-const CONDITIONS_MAX: usize = 64;
+/// Conditions kept for one statement, whatever `max_error_count` says.
+const CONDITIONS_MAX: usize = 4_096;
+/// Room for them that stays between statements.
+const CONDITIONS_ROOM: usize = 64;
+/// Statements behind which MariaDB has the conditions of before, unless they read a table or have their own.
+const KEEPING: [&str; 14] = [
+    "SELECT",
+    "DO",
+    "SET",
+    "USE",
+    "BEGIN",
+    "START",
+    "COMMIT",
+    "ROLLBACK",
+    "SAVEPOINT",
+    "RELEASE",
+    "PREPARE",
+    "EXECUTE",
+    "DEALLOCATE",
+    "KILL",
+];
 
 /// How grave a condition is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,46 +68,70 @@ pub(crate) struct Condition {
     pub(crate) code: u16,
     /// Text.
     pub(crate) message: Vec<u8>,
+    /// The row of the statement that it is about, or one before that; 0 where none is known.
+    row: u64,
 }
 
-/// The conditions of the last statement.
+/// The conditions of the last statement, or of the last one that has not kept those before it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnostics {
     conditions: Vec<Condition>,
     /// How many there were, also those that were not kept.
     count: usize,
+    /// They are those of an earlier statement, and go with the first one of this.
+    are_earlier: bool,
 }
 
 impl Diagnostics {
+    fn own(&self) -> impl DoubleEndedIterator<Item = &Condition> {
+        self.conditions.iter().filter(|_| !self.are_earlier)
+    }
+
     /// The number of the error that the last statement ended with.
     pub(crate) fn last_error(&self) -> Option<u16> {
-        let mut errors = self.conditions.iter().rev();
-        errors.find(|one| one.level == Level::Error).map(|one| one.code)
+        self.own().rfind(|one| one.level == Level::Error).map(|one| one.code)
     }
 
     /// The last warning: its number and text.
     pub(crate) fn last_warning(&self) -> Option<(u16, &[u8])> {
-        let mut warnings = self.conditions.iter().rev();
-        let last = warnings.find(|one| one.level == Level::Warning)?;
+        let last = self.own().rfind(|one| one.level == Level::Warning)?;
         Some((last.code, &last.message))
     }
 
-    /// A new statement begins.
-    pub(crate) fn clear(&mut self) {
-        self.conditions.clear();
-        self.count = 0;
+    /// A statement of this text begins.
+    #[inline]
+    pub(crate) fn begin(&mut self, sql: &[u8], mode: SqlMode) {
+        match self.count {
+            0 => {}
+            _ if keeps_conditions(sql, mode) => self.are_earlier = true,
+            _ => self.clear(),
+        }
     }
 
-    /// How many there are, as the OK packet says it.
+    /// None are left.
+    pub(crate) fn clear(&mut self) {
+        self.conditions.clear();
+        self.conditions.shrink_to(CONDITIONS_ROOM);
+        (self.count, self.are_earlier) = (0, false);
+    }
+
+    /// How many the last statement had, as the OK packet says it.
     pub(crate) fn count(&self) -> u16 {
-        u16::try_from(self.count).unwrap_or(u16::MAX)
+        if self.are_earlier { 0 } else { self.counts().0 }
+    }
+
+    /// `@@warning_count` and `@@error_count`.
+    pub(crate) fn counts(&self) -> (u16, u16) {
+        let errors = self.conditions.iter().filter(|one| one.level == Level::Error).count();
+        let clip = |count| u16::try_from(count).unwrap_or(u16::MAX);
+        (clip(self.count), clip(errors))
     }
 
     /// Adds one.
     pub(crate) fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
-        self.count += 1;
+        self.count_only(1);
         if self.conditions.len() < CONDITIONS_MAX {
-            self.conditions.push(Condition { level, code, message: message.into() });
+            self.conditions.push(Condition { level, code, message: message.into(), row: 0 });
         }
     }
 
@@ -123,26 +167,30 @@ impl Diagnostics {
     /// Those from `first` on tell of rows by their numbers in a part of a statement: `numbers` are
     /// those that the rows have in all of it.
     pub(crate) fn renumber(&mut self, first: usize, numbers: &[u64]) {
+        let mut row = numbers.first().copied().unwrap_or(0);
         for condition in self.conditions.iter_mut().skip(first) {
-            let Ok(text) = std::str::from_utf8(&condition.message) else { continue };
-            let place = match text.rfind(" at row ") {
-                Some(at) => at + " at row ".len()..text.len(),
-                None if text.starts_with("Row ") => {
-                    let digits = text[4..].find(' ').unwrap_or(text.len() - 4);
-                    4..4 + digits
-                }
-                None => continue,
-            };
-            let row = text[place.clone()].parse::<usize>().ok().and_then(|row| row.checked_sub(1));
-            if let Some(number) = row.and_then(|row| numbers.get(row)) {
-                let text = format!("{}{number}{}", &text[..place.start], &text[place.end..]);
-                condition.message = text.into_bytes();
-            }
+            row = renumber(&mut condition.message, numbers).unwrap_or(row);
+            condition.row = row;
         }
+    }
+
+    /// Those from `first` on are of several parts, and come in the order of their rows.
+    pub(crate) fn order_by_rows(&mut self, first: usize) {
+        if let Some(conditions) = self.conditions.get_mut(first..) {
+            conditions.sort_by_key(|condition| condition.row);
+        }
+    }
+
+    /// Only so many are shown.
+    pub(crate) fn keep_first(&mut self, count: usize) {
+        self.conditions.truncate(count);
     }
 
     /// They could not be fetched: only their number is known.
     pub(crate) fn count_only(&mut self, count: u16) {
+        if self.are_earlier && count > 0 {
+            self.clear();
+        }
         self.count += usize::from(count);
     }
 
@@ -177,10 +225,34 @@ impl Diagnostics {
     }
 }
 
-/// Whether a statement asks how many the last one had, and reads no table: servers keep them then.
-pub(super) fn are_counted(sql: &[u8]) -> bool {
-    let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
-    has(b"@@") && (has(b"warning_count") || has(b"error_count")) && !has(b"FROM")
+/// Whether a statement leaves the conditions of the one before. On MySQL it has to ask for their number.
+fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
+    let reads = |at| tokens.is_keyword(at, "FROM") && !tokens.is_keyword(at + 1, "DUAL");
+    let counts = |at| {
+        let name = tokens.text(at).to_ascii_lowercase();
+        name.starts_with(b"@@")
+            && (name.ends_with(b"warning_count") || name.ends_with(b"error_count"))
+    };
+    KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
+        && !(0..tokens.len()).any(reads)
+        && (mode.is_mariadb() || (0..tokens.len()).any(counts))
+}
+
+/// Gives the row that a message tells of its number in the whole statement, and returns that. `numbers` are those of the
+/// rows that the server has got.
+pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
+    const BEFORE: &[u8] = b" at row ";
+    let start = match memchr::memmem::rfind(message, BEFORE) {
+        Some(at) => at + BEFORE.len(),
+        None if message.starts_with(b"Row ") => b"Row ".len(),
+        None => return None,
+    };
+    let end = start + message[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let row: usize = std::str::from_utf8(&message[start..end]).ok()?.parse().ok()?;
+    let number = *numbers.get(row.checked_sub(1)?)?;
+    message.splice(start..end, number.to_string().into_bytes());
+    Some(number)
 }
 
 /// Adds the figures of the info texts of several shards' OK packets (`Records: 2
@@ -252,12 +324,14 @@ mod tests {
     #[test]
     fn conditions_are_bounded_and_counted() {
         let mut diagnostics = Diagnostics::default();
-        for _ in 0..100 {
+        for _ in 0..5_000 {
             diagnostics.push(Level::Warning, 1265, "Data truncated");
         }
         diagnostics.push(Level::Error, 1062, "Duplicate entry");
-        assert_eq!(diagnostics.count(), 101);
+        assert_eq!(diagnostics.count(), 5_001);
+        assert_eq!(diagnostics.len(), CONDITIONS_MAX);
+        diagnostics.keep_first(64);
         assert_eq!(diagnostics.table(false, 60, Some(10)).rows.len(), 4);
-        assert_eq!(diagnostics.count_table(false).rows[0][0], Some(b"101".to_vec()));
+        assert_eq!(diagnostics.count_table(false).rows[0][0], Some(b"5001".to_vec()));
     }
 }

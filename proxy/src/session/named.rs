@@ -149,12 +149,11 @@ impl Session {
     }
 }
 
-/// A parameter has the connection's collation, and a bare literal can be routed by.
+/// A parameter takes the collation of what it is compared with, as a bare literal does, which can be routed by too.
 fn as_parameter(literal: &str) -> &str {
-    match literal.split_once(" COLLATE ") {
-        Some((text, _)) if text.starts_with("_utf8mb4 ") => text,
-        _ => literal,
-    }
+    let text = literal.strip_prefix("CONVERT(").unwrap_or(literal);
+    let end = text.find(" USING ").or_else(|| text.find(" COLLATE "));
+    end.filter(|_| text.starts_with("_utf8mb4 ")).map_or(literal, |end| &text[..end])
 }
 
 fn unhex(digits: &[u8]) -> Option<Vec<u8>> {

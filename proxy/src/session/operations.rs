@@ -11,10 +11,9 @@ use crate::{
     error::SqlError,
     operations::{Caller, OperationRefusal, OperationTable, Operations, VirtualTable},
 };
-use data_encoding::HEXUPPER;
 use shardline_router::plan::{OperationRole, OperationTable as Place};
 use shardline_wire::column::ColumnDefinition;
-use std::{fmt::Write as _, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 /// The longest query that rows are put into, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
@@ -74,7 +73,7 @@ impl Session {
                 OperationRole::Qualifier => text.extend_from_slice(place.name.as_bytes()),
                 OperationRole::Named | OperationRole::Plain => {
                     let rows = operations.clone().table(table).await.map_err(refused)?;
-                    text.extend_from_slice(derived(&rows).as_bytes());
+                    text.extend(derived(rows));
                     if place.role == OperationRole::Plain {
                         text.extend_from_slice(format!(" AS {}", place.name).as_bytes());
                     }
@@ -103,40 +102,12 @@ fn shown(answer: OperationTable) -> Table {
     table
 }
 
-/// The rows as a derived table. Texts are hexadecimal: they mean the same under every SQL mode.
-fn derived(table: &OperationTable) -> String {
-    let mut sql = String::from("(");
-    let nothing = vec![None; table.columns.len()];
-    let rows = match table.rows.is_empty() {
-        true => std::slice::from_ref(&nothing),
-        false => table.rows.as_slice(),
-    };
-    for (number, row) in rows.iter().enumerate() {
-        sql.push_str(if number == 0 { "SELECT " } else { " UNION ALL SELECT " });
-        for (place, (column, value)) in table.columns.iter().zip(row).enumerate() {
-            if place > 0 {
-                sql.push_str(", ");
-            }
-            match value {
-                None => sql.push_str("NULL"),
-                Some(number) if column.is_number => sql.push_str(number),
-                Some(text) if text.is_empty() => sql.push_str("_utf8mb4''"),
-                Some(text) => {
-                    sql.push_str("_utf8mb4 x'");
-                    HEXUPPER.encode_append(text.as_bytes(), &mut sql);
-                    sql.push('\'');
-                }
-            }
-            if number == 0 {
-                let _ = write!(sql, " AS `{}`", column.name);
-            }
-        }
-    }
-    if table.rows.is_empty() {
-        sql.push_str(" LIMIT 0");
-    }
-    sql.push(')');
-    sql
+/// The rows as a derived table.
+fn derived(answer: OperationTable) -> Vec<u8> {
+    let numbers: Vec<bool> = answer.columns.iter().map(|column| column.is_number).collect();
+    let numbers = (0..numbers.len()).filter(|place| numbers[*place]);
+    let table = numbers.fold(shown(answer), Table::with_integer);
+    table.as_derived(|digits| format!("_utf8mb4 x'{digits}'"))
 }
 
 #[cfg(test)]
@@ -152,10 +123,10 @@ mod tests {
             rows: vec![vec![Some("7".into()), Some("é'".into())], vec![None, Some(String::new())]],
         };
         assert_eq!(
-            derived(&table),
-            "(SELECT 7 AS `id`, _utf8mb4 x'C3A927' AS `text` UNION ALL SELECT NULL, _utf8mb4'')"
+            derived(table.clone()),
+            b"(SELECT 7 AS `id`, _utf8mb4 x'C3A927' AS `text` UNION ALL SELECT NULL, _utf8mb4 x'')"
         );
         table.rows.clear();
-        assert_eq!(derived(&table), "(SELECT NULL AS `id`, NULL AS `text` LIMIT 0)");
+        assert_eq!(derived(table), b"(SELECT NULL AS `id`, NULL AS `text` LIMIT 0)");
     }
 }

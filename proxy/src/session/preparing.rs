@@ -7,6 +7,7 @@ use super::{
     characters::{texts_in_utf8, with_texts},
     cursor,
     failure::{BackendFailure, Failure},
+    named::with_values,
     parameters,
     prepared::Prepared,
     settings::is_hidden_database,
@@ -22,7 +23,7 @@ use bytes::Bytes;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     plan::{Plan, SessionStatement},
-    refusal::{OF_SEARCH, OF_VIEW},
+    refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
     router::Scratch,
     template::BindInput,
 };
@@ -74,6 +75,18 @@ impl Session {
                 self.check_text(sql, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
+            Err(error) if error.number == OF_PARAMETERS => {
+                // No right depends on a value.
+                let values = vec!["0"; scratch.digest().parameters];
+                self.check_text(&with_values(sql, self.mode, &values)?, &catalog)?;
+                return self.prepare_on_shard(sql, &catalog).await;
+            }
+            Err(error) if error.number == OF_NAMES => {
+                let examine = async |own: &mut Self, text: &[u8]| {
+                    Box::pin(own.examined(text, protocol)).await
+                };
+                return self.as_utf8(sql, examine).await;
+            }
             Err(error) => return Err(self.refusal(error, sql, &catalog).await),
         };
         let parameters = template.parameter_count();
@@ -99,7 +112,9 @@ impl Session {
                 return Err(SqlError::operation_not_prepared().into());
             }
             Some(Plan::Session(
-                SessionStatement::SetFor { .. } | SessionStatement::ShowDefinitions(_),
+                SessionStatement::SetFor { .. }
+                | SessionStatement::ShowDefinitions(_)
+                | SessionStatement::ShowWhere { .. },
             )) => self.prepare_on_shard(sql, &catalog).await?,
             Some(Plan::Session(statement)) => {
                 let columns = self.columns_of(&statement).into();

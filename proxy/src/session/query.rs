@@ -1,14 +1,13 @@
 //! Statements: planned on one snapshot of the catalog and handed to what runs them.
 
 use super::{
-    Position, Session, diagnostics,
+    Position, Session,
     failure::Failure,
     planned::{Noted, Planned, Unplanned},
     prepared::Known,
     reads::Reading,
     settings::ReadFrom,
     statement::{Statement, single_run},
-    system_tables,
     written::Note,
 };
 use crate::{
@@ -27,7 +26,6 @@ use shardline_router::{
     lexer::Lexer,
     numbers::Numbers,
     plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
-    refusal::{OF_SEARCH, OF_VIEW},
     router::Scratch,
     template::{BindError, BindInput, Template},
     view::SessionView,
@@ -101,16 +99,14 @@ impl Session {
         known: Option<&mut Option<Known>>,
     ) -> Planned {
         let catalog = self.catalog_of(statement.sql);
-        self.values.warnings = self.diagnostics.count();
-        self.values.errors = self.diagnostics.last_error().is_some().into();
+        (self.values.warnings, self.values.errors) = self.diagnostics.counts();
         let plan = self.plan(statement, known, &catalog);
         let about_last = matches!(
             &plan,
             Ok(Noted { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
         );
-        let counts_last = self.values.warnings > 0 && diagnostics::are_counted(statement.sql);
-        if !about_last && !counts_last {
-            self.diagnostics.clear();
+        if !about_last {
+            self.diagnostics.begin(statement.sql, self.mode);
         }
         if let Ok(Noted { plan, .. }) = &plan {
             self.shared.metrics.planned(plan);
@@ -127,14 +123,8 @@ impl Session {
         let Planned { catalog, plan } = self.planned_anew(planned, &statement).await?;
         let noted = match plan {
             Ok(noted) => noted,
-            Err(Unplanned::Refused(error)) if error.number == OF_VIEW => {
-                return Box::pin(self.through_views(statement, catalog)).await;
-            }
-            Err(Unplanned::Refused(error)) if error.number == OF_SEARCH => {
-                return Box::pin(self.search_twice(statement, catalog)).await;
-            }
             Err(Unplanned::Refused(error)) => {
-                return Err(self.refusal(error, statement.sql, &catalog).await);
+                return Box::pin(self.rewritten(error, statement, catalog)).await;
             }
             Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
@@ -438,7 +428,7 @@ impl Session {
             self.advance(table, high).await?;
         }
         let edited;
-        let single = match system_tables::is_asked(single, statement.sql) {
+        let single = match self.asks_of_server(single, statement.sql) {
             true => {
                 edited = Box::pin(self.as_one_server(single, statement.sql)).await?;
                 edited.as_ref().unwrap_or(single)

@@ -1,19 +1,65 @@
-//! Statements that are written anew before they are planned: those with views or numbers of sequences, and searches WITH QUERY EXPANSION.
+//! Statements that are written anew before they are planned: those with views or numbers of sequences, searches WITH QUERY EXPANSION,
+//! and those whose parameters or names have to be written in another way.
 
-use super::{Session, failure::Failure, statement::Statement};
+use super::{Session, failure::Failure, named::with_values, statement::Statement};
 use crate::error::SqlError;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     expand::{self, Reading},
     lexer::Lexer,
     numbers::Numbers,
+    plan::Refusal,
+    refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
     search::Expansion,
+    template::written,
 };
-use std::{sync::Arc, time::Instant};
+use std::{borrow::Cow, sync::Arc, time::Instant};
 
 impl Session {
+    /// Runs a statement of which the router has asked for another text, or tells why it is refused.
+    pub(super) async fn rewritten(
+        &mut self,
+        error: SqlError,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        match error.number {
+            OF_VIEW => Box::pin(self.through_views(statement, catalog)).await,
+            OF_SEARCH => Box::pin(self.search_twice(statement, catalog)).await,
+            OF_PARAMETERS if statement.literals.is_none() => {
+                Err(SqlError::refused(&Refusal::syntax(error.message_text(), "")).into())
+            }
+            OF_PARAMETERS => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                self.statement(statement.written_as(&text), None, Instant::now()).await
+            }
+            OF_NAMES => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                let run = async |own: &mut Self, text: &[u8]| {
+                    own.statement(statement.written_as(text), None, Instant::now()).await
+                };
+                Box::pin(self.as_utf8(&text, run)).await
+            }
+            _ => Err(self.refusal(error, statement.sql, &catalog).await),
+        }
+    }
+
+    /// The text of a statement with its parameters written out.
+    pub(super) fn with_literals<'a>(
+        &self,
+        statement: &Statement<'a>,
+    ) -> Result<Cow<'a, [u8]>, SqlError> {
+        let Some(literals) = statement.literals.filter(|literals| !literals.is_empty()) else {
+            return Ok(Cow::Borrowed(statement.sql));
+        };
+        let values: Vec<_> = literals.iter().map(|literal| written(literal, self.mode)).collect();
+        Ok(Cow::Owned(with_values(statement.sql, self.mode, &values)?))
+    }
+
     /// Runs a statement with its views written out.
-    pub(super) async fn through_views(
+    async fn through_views(
         &mut self,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
@@ -80,7 +126,7 @@ impl Session {
     }
 
     /// Asks all shards for the texts that a search finds, then runs the statement with their words.
-    pub(super) async fn search_twice(
+    async fn search_twice(
         &mut self,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,

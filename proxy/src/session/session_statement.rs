@@ -5,8 +5,10 @@ use super::{
     answer::{Protocol, Table},
     audited::Concern,
     client::ClientLost,
+    diagnostics::Level,
     failure::Failure,
     maintain,
+    settings::boolean,
     statement::Statement,
     transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_sql},
     transactions::{transaction_resolve_columns, transaction_status_columns},
@@ -101,6 +103,7 @@ impl Session {
                 return Box::pin(self.show_create_table(&table, protocol, position)).await;
             }
             SessionStatement::ShowWarnings { errors_only, count_only, offset, limit } => {
+                self.diagnostics.keep_first(self.conditions_shown());
                 let table = if count_only {
                     self.diagnostics.count_table(errors_only)
                 } else {
@@ -152,6 +155,10 @@ impl Session {
             SessionStatement::ShowDefinitions(shown) => {
                 return Box::pin(self.show_definitions(&shown, sql, protocol, position)).await;
             }
+            SessionStatement::ShowWhere { show, condition } => {
+                let table = Box::pin(self.shown_where(&show, &condition)).await?;
+                return self.answer_table(&table, protocol, position);
+            }
             SessionStatement::ShowGrants { user } => {
                 let table = self.grants_table(user.as_deref())?;
                 return self.answer_table(&table, protocol, position);
@@ -191,6 +198,19 @@ impl Session {
         }
         self.values.row_count = 0;
         self.answer_ok_at(position)
+    }
+
+    /// `max_error_count`.
+    fn conditions_shown(&self) -> usize {
+        let set = self.state.variable("max_error_count").and_then(|one| one.as_str().parse().ok());
+        set.unwrap_or(if self.mode.is_mariadb() { 64 } else { 1_024 })
+    }
+
+    /// Adds a note that a server would give, unless the session wants none.
+    pub(super) fn tell_note(&mut self, number: u16, text: impl Into<Vec<u8>>) {
+        if self.state.variable("sql_notes").and_then(|one| boolean(one.as_str())) != Some(false) {
+            self.diagnostics.push(Level::Note, number, text);
+        }
     }
 
     async fn end_transaction(
@@ -288,6 +308,7 @@ impl Session {
             | SessionStatement::Routine(_)
             | SessionStatement::Trigger(_)
             | SessionStatement::ShowDefinitions(_)
+            | SessionStatement::ShowWhere { .. }
             | SessionStatement::Call { .. }
             | SessionStatement::LockEverything
             | SessionStatement::UnlockTables

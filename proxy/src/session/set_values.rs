@@ -51,7 +51,7 @@ impl Session {
         names: &[String],
     ) -> Result<(), Failure> {
         let names: Vec<String> = names.iter().map(|name| format!("@{}", quoted(name))).collect();
-        let sql = format!("SELECT ({}) LIMIT 1 INTO {}", values.join("), ("), names.join(", "));
+        let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
         let (observed, found_rows) = (self.observed.clone(), self.values.found_rows);
         let held =
             Box::pin(self.held(sql.as_bytes(), Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop))

@@ -14,7 +14,7 @@ use crate::{
     backend::PooledConnection,
     execute::{
         relay::{Quick, Relay, RelayFailure, Relaying, Sent},
-        single::{Attempt, SingleRun},
+        single::{Attempt, SingleRun, is_beyond_rows},
     },
 };
 use shardline_model::id::ShardId;
@@ -34,6 +34,8 @@ pub(super) struct Running {
     relaying: Relaying,
     access: Access,
     insert_id: InsertId,
+    /// As in its traits.
+    offset: u32,
     /// Whether all of the statement was sent.
     sent: bool,
 }
@@ -90,7 +92,14 @@ impl Session {
             end_packet: EndPacket::Forward,
         };
         let (relaying, insert_id) = (relay.begin(), single.insert_id);
-        Some(Running { connection, relaying, access, insert_id, sent: false })
+        Some(Running {
+            connection,
+            relaying,
+            access,
+            insert_id,
+            offset: traits.offset,
+            sent: false,
+        })
     }
 
     /// Whether the server's answer has the insert id that the client is to see, and no sequence has to be waited for.
@@ -156,18 +165,18 @@ impl Session {
             return !self.transaction.is_transactional();
         }
         let stays = end.status.contains(Status::IN_TRANS) || !self.transaction.is_transactional();
-        stays && end.warnings == 0
+        stays && end.warnings == 0 && !is_beyond_rows(running.offset, end)
     }
 
     /// After a plain end: keeps what the session must know, and gives the connection back.
     pub(super) fn end_short(&mut self, running: Running) -> Result<(), Failure> {
-        let Running { mut connection, mut relaying, access, insert_id, .. } = running;
+        let Running { mut connection, mut relaying, access, insert_id, offset, .. } = running;
         let (end, error) = relaying.end(connection.wire(), &mut self.client);
         connection.answered(&end);
         if let Some(error) = &error {
             self.diagnostics.error(&server_error(error));
         }
-        self.note_result(insert_id, &end);
+        self.note_result(insert_id, offset, &end);
         let (shard, failed) = (connection.shard(), end.kind == EndKind::Err);
         let answer = Answer { in_transaction: connection.in_transaction(), failed };
         let next = self.transaction.answered(shard, access, answer);

@@ -110,6 +110,12 @@ impl Session {
         protocol: Protocol,
         position: Position,
     ) -> Result<(), Failure> {
+        let sessions = self.sessions_shown().await?;
+        self.answer_table(&processlist_table(&sessions, list), protocol, position)
+    }
+
+    /// The sessions that this one may see.
+    pub(super) async fn sessions_shown(&mut self) -> Result<Vec<registry::SessionView>, Failure> {
         let mut sessions = self.shared.sessions_here();
         if self.user != PEER_USER {
             let shared = self.shared.clone();
@@ -124,7 +130,7 @@ impl Session {
                 sessions.retain(|session| session.user == self.user);
             }
         }
-        self.answer_table(&processlist_table(&sessions, list), protocol, position)
+        Ok(sessions)
     }
 
     pub(super) fn shards_table(&self) -> Table {
@@ -199,7 +205,7 @@ impl Session {
             table.rows.push(vec![Some(name.into_bytes()), value]);
         }
         for (name, value) in own {
-            let wanted = pattern.is_some_and(|pattern| like(pattern, name));
+            let wanted = pattern.is_none_or(|pattern| like(pattern, name));
             if wanted && !seen.contains(&name.to_ascii_lowercase()) {
                 table.push([Some(name.to_owned()), Some(value)]);
             }
@@ -220,7 +226,8 @@ impl Session {
         table
     }
 
-    fn own_status(&self) -> Vec<(&'static str, String)> {
+    /// Status variables that this proxy knows better than any server.
+    pub(super) fn own_status(&self) -> Vec<(&'static str, String)> {
         let registry = &self.shared.registry;
         let running = registry.running();
         let questions = self.shared.metrics.questions().to_string();

@@ -7,8 +7,10 @@ use super::{
     failure::Failure,
     trigger,
 };
-use crate::backend::TextResult;
+use bytes::Bytes;
 use shardline_router::plan::{Shown, TableName};
+use shardline_wire::column::ColumnDefinition;
+use std::collections::BTreeSet;
 
 type Row = Vec<Option<Vec<u8>>>;
 
@@ -20,11 +22,7 @@ impl Session {
         protocol: Protocol,
         position: Position,
     ) -> Result<(), Failure> {
-        let TextResult { columns, rows, .. } = self.ask_any(sql).await?;
-        let row = |row: Vec<Option<bytes::Bytes>>| -> Row {
-            row.into_iter().map(|one| one.map(|value| value.to_vec())).collect()
-        };
-        let mut table = Table { columns, rows: rows.into_iter().map(row).collect() };
+        let mut table = Table::from(self.ask_any(sql).await?);
         match shown {
             Shown::Triggers => trigger::show_plain(&mut table.rows),
             Shown::Tables => table.rows.retain(|row| !is_of_index(row)),
@@ -32,6 +30,35 @@ impl Session {
             Shown::Columns(name) => self.show_unique_columns(name, &mut table),
         }
         self.answer_table(&table, protocol, position)
+    }
+
+    /// The rows of a SHOW that meet a condition. It is asked as a query of those rows, so that it sees all shards.
+    pub(super) async fn shown_where(
+        &mut self,
+        show: &[u8],
+        condition: &[u8],
+    ) -> Result<Table, Failure> {
+        let observed = self.observed.clone();
+        let mut table = Table::from(self.rows_as_shown(show).await?);
+        let charset = self.state.names().results().unwrap_or("utf8mb3");
+        // What a server shows of itself is in this character set, and gives way to any other.
+        let text = |digits: &str| format!("CONVERT(_{charset} x'{digits}' USING utf8mb3)");
+        let mut numbered = table.clone();
+        numbered.columns.push(ColumnDefinition::integer("_shardline_row", true));
+        for (number, row) in numbered.rows.iter_mut().enumerate() {
+            row.push(Some(number.to_string().into_bytes()));
+        }
+        let rows = numbered.as_derived(text);
+        let query =
+            [b"SELECT _shardline_row FROM ", &rows[..], b" AS shown WHERE (", condition, b")"];
+        let chosen = self.rows(&query.concat()).await?.rows;
+        self.observed.counts_as(&observed);
+        let chosen: BTreeSet<Bytes> = chosen.into_iter().flatten().flatten().collect();
+        let mut numbers = 0_usize..;
+        table.rows.retain(|_| {
+            numbers.next().is_some_and(|one| chosen.contains(one.to_string().as_bytes()))
+        });
+        Ok(table)
     }
 
     /// Indexes of the servers whose values a global index keeps apart are unique ones.

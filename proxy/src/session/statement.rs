@@ -31,6 +31,11 @@ impl<'a> Statement<'a> {
             position,
         }
     }
+
+    /// The same by a text that has its values in it.
+    pub(super) fn written_as<'b>(&self, sql: &'b [u8]) -> Statement<'b> {
+        Statement { protocol: self.protocol, ..Statement::text(sql, self.position) }
+    }
 }
 
 /// A plan on one shard as it is run there.

@@ -15,7 +15,7 @@ use crate::{
     backend::{Keeper, PooledConnection},
     error::SqlError,
     session::Position,
-    state::{Names, SqlLiteral},
+    state::SqlLiteral,
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -441,7 +441,6 @@ impl Session {
         // Modes change how definitions are written.
         let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
         set.map_err(|error| SqlError::internal(error.to_string()))?;
-        self.state.set_names(Names::utf8mb4());
         let asked = self.ask_shard(shard, sql).await;
         self.state = own;
         Ok(texts(asked?))

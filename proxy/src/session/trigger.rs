@@ -1,7 +1,7 @@
 //! Triggers: every shard has them, and runs them for the rows that clients change there. The account that makes them is the
 //! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
 
-use super::{Session, diagnostics::Level, failure::Failure, schema::quoted, shared::Shared};
+use super::{Session, failure::Failure, schema::quoted, shared::Shared};
 use crate::{
     distributed::control::{ControlConnection, ControlError},
     error::SqlError,
@@ -81,7 +81,7 @@ impl Session {
                 Ok(notes) => {
                     // All say the same.
                     for (number, text) in notes.into_iter().filter(|_| done == 0) {
-                        self.diagnostics.push(Level::Note, number, text);
+                        self.tell_note(number, text);
                     }
                     continue;
                 }

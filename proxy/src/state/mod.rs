@@ -33,12 +33,11 @@ pub(crate) const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
 const SHORT_LOCK_WAIT_S: u64 = 3;
 
 /// Variables that no statement can put back: a connection that has them is not reused.
-const NOT_RESTORABLE: [&str; 8] = [
+const NOT_RESTORABLE: [&str; 7] = [
     "gtid_next",
     "identity",
     "insert_id",
     "last_insert_id",
-    "pseudo_thread_id",
     "rand_seed1",
     "rand_seed2",
     "wsrep_gtid_seq_no",
@@ -83,6 +82,11 @@ impl Names {
     /// The same for statements that are written in UTF-8.
     pub(crate) fn with_utf8_client(&self) -> Self {
         Names { client: "utf8mb4".into(), ..self.clone() }
+    }
+
+    /// The same for statements and results in UTF-8.
+    pub(crate) fn in_utf8(&self) -> Self {
+        Names { results: Some("utf8mb4".into()), ..self.with_utf8_client() }
     }
 
     /// `character_set_client`.

@@ -7,6 +7,7 @@ use crate::{
     places,
 };
 use shardline_model::catalog::{Catalog, Table, UniqueKey};
+use smallvec::SmallVec;
 use sqlparser::ast::{Expr, Ident};
 use std::sync::Arc;
 
@@ -45,7 +46,10 @@ pub(crate) fn is_system_schema(name: &str) -> bool {
 }
 
 /// The parts of a column's name in the tree; None when it is none (a user variable).
-pub(crate) fn column_parts<'e>(expr: &'e Expr, pieces: &Pieces<'_>) -> Option<Vec<&'e str>> {
+pub(crate) fn column_parts<'e>(
+    expr: &'e Expr,
+    pieces: &Pieces<'_>,
+) -> Option<SmallVec<[&'e str; 3]>> {
     let idents: &[Ident] = match expr {
         Expr::Identifier(ident) => std::slice::from_ref(ident),
         Expr::CompoundIdentifier(idents) => idents,

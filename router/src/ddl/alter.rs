@@ -92,13 +92,12 @@ fn refuse_change(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses to drop, change or rename a shard-key column.
+/// Refuses to drop or rename a shard-key column. Which other type it may get is seen in the new definition.
 fn check_key_column(cursor: &Cursor<'_, '_>, table: &Table) -> Result<(), Refusal> {
     let TableKind::Sharded(sharding) = &table.kind else { return Ok(()) };
     let mut at = *cursor;
-    let verb = at.accept_any(&["RENAME COLUMN", "DROP COLUMN", "CHANGE COLUMN", "MODIFY COLUMN"])
-        || at.accept_any(&["DROP", "CHANGE", "MODIFY"]);
-    if !verb {
+    let changes = at.is("CHANGE");
+    if !at.accept_any(&["RENAME COLUMN", "DROP COLUMN", "CHANGE COLUMN", "DROP", "CHANGE"]) {
         return Ok(());
     }
     at.accept("IF EXISTS");
@@ -122,7 +121,7 @@ fn check_key_column(cursor: &Cursor<'_, '_>, table: &Table) -> Result<(), Refusa
         .iter()
         .filter_map(|&index| table.columns.get(index))
         .any(|key| key.name.eq_ignore_ascii_case(&column));
-    if !is_key {
+    if !is_key || (changes && at.identifier().is_some_and(|new| new == column)) {
         return Ok(());
     }
     Err(Refusal::not_supported(

@@ -19,6 +19,8 @@ pub struct SqlMode {
     pub server_version: u32,
     /// Strings are in UTF-8, and are compared as such. Otherwise only ASCII ones are understood.
     pub utf8: bool,
+    /// Names are in UTF-8, as the catalog has them.
+    pub utf8_names: bool,
 }
 
 impl Default for SqlMode {
@@ -32,6 +34,7 @@ impl Default for SqlMode {
             no_auto_value_on_zero: false,
             server_version: 101_100,
             utf8: true,
+            utf8_names: true,
         }
     }
 }
@@ -55,6 +58,11 @@ impl SqlMode {
             }
             _ => Self::default(),
         }
+    }
+
+    /// Whether the servers are MariaDB's, whose versions begin with 10.
+    pub fn is_mariadb(self) -> bool {
+        self.server_version >= 100_000
     }
 
     /// Reads the text form, such as `ANSI_QUOTES,STRICT_TRANS_TABLES`. Names that do not
@@ -87,14 +95,14 @@ impl SqlMode {
     /// # Errors
     /// The mode changes the grammar.
     pub fn changed_to(self, text: &str) -> Result<Self, SqlModeError> {
-        let Self { server_version, utf8, .. } = self;
-        Ok(Self { server_version, utf8, ..Self::parse(text)? })
+        let Self { server_version, utf8, utf8_names, .. } = self;
+        Ok(Self { server_version, utf8, utf8_names, ..Self::parse(text)? })
     }
 
     /// Whether an executable comment of this version is executed: MariaDB leaves out
     /// what it takes for newer MySQL syntax, unless the comment is its own (`/*M!`).
     pub(crate) fn executes(self, version: u32, own: bool) -> bool {
-        let mariadb = self.server_version >= 100_000;
+        let mariadb = self.is_mariadb();
         if version > self.server_version || (own && !mariadb) {
             return false;
         }

@@ -138,7 +138,7 @@ impl<'a> Scanner<'a> {
                 self.report(CommentKind::Skipped { version, content }, start, comments);
                 return Ok(());
             }
-        } else if own && self.mode.server_version < 100_000 {
+        } else if own && !self.mode.is_mariadb() {
             self.consume_comment(start, true)?;
             self.report(CommentKind::Block, start, comments);
             return Ok(());

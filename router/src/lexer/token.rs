@@ -201,7 +201,7 @@ impl Deref for Tokens<'_> {
 }
 
 /// Whether it is a name with other than ASCII characters.
-pub(crate) fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
+fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
     matches!(kind, TokenKind::Word | TokenKind::QuotedIdentifier) && !text.is_ascii()
 }
 
@@ -223,7 +223,7 @@ impl<'a> Tokens<'a> {
 
     /// Whether a name has letters in a character set that is not understood.
     pub(crate) fn has_encoded_names(&self) -> bool {
-        !self.mode.utf8
+        !self.mode.utf8_names
             && !self.sql.is_ascii()
             && self.tokens.iter().any(|token| is_encoded_name(token.kind, token.span.of(self.sql)))
     }

@@ -3,13 +3,18 @@
 use super::{InsertId, KeyColumn, Outcome, ShardStatement};
 use crate::load::Load;
 use shardline_model::{catalog::Table, id::ShardId};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A write that several shards do, all of them or none.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
     /// The statement for each shard; parameters are already literals.
     pub parts: Vec<ShardStatement>,
+    /// Of an INSERT, the numbers that the rows of each part have in the whole statement, from 1.
+    pub rows: BTreeMap<ShardId, Vec<u64>>,
     /// As in [`Traits`].
     pub opens_no_snapshot: bool,
     /// How many rows it says it changed.
@@ -33,6 +38,7 @@ impl Write {
     pub fn step(parts: Vec<ShardStatement>) -> Self {
         Self {
             parts,
+            rows: BTreeMap::new(),
             opens_no_snapshot: false,
             affected: Affected::Sum,
             insert_id: InsertId::None,

@@ -455,7 +455,7 @@ impl<'a> Writer<'a> {
             return self.aggregate(range);
         }
         // MySQL rounds a quotient before anything is made of it, and an average not.
-        if self.pieces.mode.server_version < 100_000 {
+        if !self.pieces.mode.is_mariadb() {
             return None;
         }
         if self.form.shape.rollup {

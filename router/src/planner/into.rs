@@ -39,7 +39,12 @@ pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Compute> {
     let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
     let editor = Editor { template: &part.template, input: &part.input() };
     let (rest, groups) = grouped::split(part.form()?, &editor, grouped::TABLE.into())?;
-    let sql = [&rest[..], b" LIMIT 1 ", &splicer.text(into)].concat();
+    // MariaDB warns of an INTO behind FROM: it stands there where the client has it there.
+    let is_late = value.is_none() && into.end == pieces.len();
+    let rest = [&rest[..], b" LIMIT 1"].concat();
+    let words = Pieces::of(&rest, pieces.mode).ok()?;
+    let at = if is_late { rest.len() } else { words.start_of(shape::of(&words)?.list_end) };
+    let sql = [&rest[..at], b" ", &splicer.text(into), b" ", &rest[at..]].concat();
     Some(Compute::of_groups(
         ShardSql::Edited { sql, keeps_parameters: false },
         form.traits,
@@ -49,13 +54,13 @@ pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Compute> {
 
 /// The query of `SELECT (query) INTO ..`.
 fn only_value(pieces: &Pieces<'_>, into: &Range<usize>) -> Option<Range<usize>> {
-    let is_limited =
-        pieces.is_word(into.start.checked_sub(2)?, "LIMIT") && pieces.text(into.start - 1) == b"1";
-    let mut query = 1..into.start - if is_limited { 2 } else { 0 };
+    let is_limited = pieces.is_word(into.end, "LIMIT") && pieces.text(into.end + 1) == b"1";
+    let end = into.end + if is_limited { 2 } else { 0 };
+    let mut query = 1..into.start;
     while pieces.is(query.start, TokenKind::LeftParen)
         && pieces.behind_parenthesis(query.start) == query.end
     {
         query = query.start + 1..query.end - 1;
     }
-    (pieces.is_word(0, "SELECT") && query.start > 1 && into.end == pieces.len()).then_some(query)
+    (pieces.is_word(0, "SELECT") && query.start > 1 && end == pieces.len()).then_some(query)
 }

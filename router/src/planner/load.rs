@@ -56,15 +56,12 @@ impl LoadForm {
         let sql = editor.splicer(&pieces, self.edits.clone(), true).text(0..pieces.len());
         let part = |shard: &ShardId| ShardStatement { shard: *shard, sql: sql.clone() };
         Ok(Plan::Write(Write {
-            parts: self.shards.iter().map(part).collect(),
             opens_no_snapshot: self.traits.opens_no_snapshot,
             affected: self.affected,
             insert_id: self.insert_id,
             reason: self.reason.clone(),
-            indexes: Vec::new(),
-            taken: None,
-            follows: Vec::new(),
             load: Some(self.load.clone()),
+            ..Write::step(self.shards.iter().map(part).collect())
         }))
     }
 }

@@ -38,7 +38,7 @@ impl<'a> Part<'a> {
     /// None where no values let each shard answer for its own rows.
     pub(super) fn form(&self) -> Option<&ScatterForm> {
         let Form::Read(ReadForm { scatter, .. }) = self.template.form() else { return None };
-        scatter.as_ref().ok()
+        scatter.as_deref().ok()
     }
 
     /// None where its rows are not merged.

@@ -5,6 +5,7 @@ use super::functions;
 use crate::{
     bind::Facts,
     called::Called,
+    conjunct::{ValueRef, piece_value},
     naming,
     parse::{Pieces, locking_clause},
     plan::{Refusal, Traits},
@@ -32,7 +33,7 @@ pub(crate) struct ReadForm {
     pub(crate) route: Route,
     pub(crate) traits: Traits,
     /// How it runs on several shards.
-    pub(crate) scatter: Result<ScatterForm, Refusal>,
+    pub(crate) scatter: Result<Box<ScatterForm>, Refusal>,
     /// How one server runs it with all of its rows; None while several shards can.
     pub(crate) compute: Option<Box<Result<ComputeForm, Refusal>>>,
     /// Select items without an alias, which keep their name when a call in them is replaced.
@@ -44,6 +45,8 @@ pub(crate) struct ReadForm {
     pub(crate) database: Option<Box<str>>,
     /// Where one server computes a part of it, that has to have all tables.
     pub(crate) is_indivisible: bool,
+    /// The OFFSET of a plain SELECT.
+    pub(crate) offset: Option<ValueRef>,
 }
 
 /// Plans a statement that reads.
@@ -82,6 +85,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         true => naming::nameless(pieces, Some(&statement)),
         false => nameless(pieces, query, shape.as_ref()),
     };
+    let offset = shape.as_ref().and_then(|shape| shape.limit.as_ref()?.offset);
+    let offset = offset.and_then(|at| piece_value(pieces, at, false));
     let route = Route::of(&facts);
     // What it only reads is asked for while some transaction may be undecided.
     let touching = match locks || (!traits.locks && context.has_guards()) {
@@ -117,7 +122,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let scatter = match (scatter, shape) {
         (Ok((items, strangers)), Some(shape)) => {
             let database = context.view.database.map(Box::from);
-            Ok(ScatterForm { shape, items, facts, database, strangers })
+            Ok(Box::new(ScatterForm { shape, items, facts, database, strangers }))
         }
         (Ok(_), None) => Err(no_plain_select()),
         (Err(refusal), _) => Err(refusal),
@@ -139,6 +144,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         lookup,
         database,
         is_indivisible: is_called,
+        offset,
     }))
 }
 

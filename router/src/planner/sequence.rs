@@ -49,7 +49,7 @@ impl Call {
         let verb =
             among(&[("NEXTVAL", Verb::Next), ("LASTVAL", Verb::Last), ("SETVAL", Verb::Set)])?;
         // MySQL has none, and stored functions of these names. MariaDB's versions begin with 10.
-        if !pieces.is(start + 1, TokenKind::LeftParen) || pieces.mode.server_version < 100_000 {
+        if !pieces.is(start + 1, TokenKind::LeftParen) || !pieces.mode.is_mariadb() {
             return None;
         }
         let end = pieces.behind_parenthesis(start + 1).min(pieces.len());

@@ -191,10 +191,8 @@ fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
         (true, _) => call(3, function),
         // It is a function without parentheses too.
         (false, SessionFunction::CurrentUser) => call(1, function),
-        // So is this one on MariaDB, whose versions begin with 10.
-        (false, SessionFunction::CurrentRole) if pieces.mode.server_version >= 100_000 => {
-            call(1, function)
-        }
+        // So is this one on MariaDB.
+        (false, SessionFunction::CurrentRole) if pieces.mode.is_mariadb() => call(1, function),
         (false, _) => None,
     }
 }

@@ -2,6 +2,7 @@
 //! parentheses. The tree has the meaning; this has the places.
 
 use crate::{lexer::TokenKind, parse::Pieces, word::Marks};
+use smallvec::SmallVec;
 use std::ops::Range;
 
 /// One ORDER BY key.
@@ -90,7 +91,7 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
         shape.distinct |= pieces.is_any_word(start, &["DISTINCT", "DISTINCTROW"]);
         start += 1;
     }
-    let mut clauses = Vec::new();
+    let mut clauses = SmallVec::<[_; 8]>::new();
     let mut index = start;
     while index < pieces.len() {
         if pieces.is(index, TokenKind::LeftParen) {

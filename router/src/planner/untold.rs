@@ -54,9 +54,6 @@ impl Candidates {
 pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form, Refusal> {
     let pieces = context.pieces;
     let refuse = || Err(context.refuse_not_understood(error));
-    if pieces.has_encoded_names() {
-        return Err(Refusal::of_encoded_name());
-    }
     let verb = (0..pieces.len()).find(|&i| !pieces.is(i, TokenKind::LeftParen)).unwrap_or(0);
     let reads = pieces.is_any_word(verb, &["SELECT", "WITH", "VALUES", "TABLE", "DO"]);
     if !reads && !pieces.is_any_word(verb, &["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
@@ -155,6 +152,7 @@ fn everywhere(
         touching,
         lookup: None,
         is_indivisible: context.called().is_some(),
+        offset: None,
     }
 }
 

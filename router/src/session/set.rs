@@ -207,21 +207,18 @@ fn system_variable(cursor: &mut Cursor<'_, '_>) -> Result<Assignment, Refusal> {
 }
 
 fn names(cursor: &mut Cursor<'_, '_>, character_set_only: bool) -> Result<Assignment, Refusal> {
-    if cursor.accept("DEFAULT") {
-        return Ok(Assignment::Names { charset: None, collation: None, character_set_only });
+    let mut charset = None;
+    if !cursor.accept("DEFAULT") {
+        let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a character set"))?;
+        check_charset(&name)?;
+        charset = Some(name);
     }
-    if cursor.kind() == Some(TokenKind::Equal) {
-        return Err(cursor.unexpected("a character set"));
-    }
-    let wanted = "a character set";
-    let charset = cursor.name_or_string().ok_or_else(|| cursor.unexpected(wanted))?;
-    check_charset(&charset)?;
     let mut collation = None;
     if !character_set_only && cursor.accept("COLLATE") && !cursor.accept("DEFAULT") {
         let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a collation"))?;
         collation = Some(name);
     }
-    Ok(Assignment::Names { charset: Some(charset), collation, character_set_only })
+    Ok(Assignment::Names { charset, collation, character_set_only })
 }
 
 /// Whether statements in a character set can be read.

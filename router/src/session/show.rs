@@ -3,9 +3,11 @@
 
 use crate::{
     cursor::Cursor,
-    lexer::TokenKind,
+    lexer::{TokenKind, Tokens},
+    parse::Pieces,
     plan::{Plan, Refusal, SessionList, SessionStatement, Shown, TableName},
     session::{Recognised, any_shard, end, transactions},
+    splice::{Edits, Splicer},
 };
 
 /// What one shard answers for the cluster, by the words behind SHOW.
@@ -62,9 +64,17 @@ pub(super) fn recognise(
 ) -> Result<Recognised, Refusal> {
     cursor.index += 1;
     let session = |statement| Ok(Recognised::Plan(Plan::Session(statement)));
+    if let Some(statement) = filtered(cursor.tokens, needs_cluster) {
+        return session(statement);
+    }
+    let otherwise = |cursor: &Cursor<'_, '_>| {
+        filtered(cursor.tokens, |_, _| true).ok_or_else(|| cursor.unexpected("LIKE or WHERE"))
+    };
     if cursor.accept_any(&["DATABASES", "SCHEMAS"]) {
-        let like = pattern(cursor, &["Database", "schema_name"], "SHOW DATABASES")?;
-        return session(SessionStatement::ShowDatabases { like });
+        return session(match pattern(cursor, &["Database", "schema_name"]) {
+            Some(like) => SessionStatement::ShowDatabases { like },
+            None => otherwise(cursor)?,
+        });
     }
     if cursor.accept("CREATE TABLE") {
         let table = cursor.table(database)?;
@@ -84,8 +94,7 @@ pub(super) fn recognise(
         let table = table_from(cursor, database)?;
         return session(SessionStatement::ShowDefinitions(Shown::Indexes(table)));
     }
-    let parameters = cursor.tokens.iter().any(|token| token.kind == TokenKind::Parameter);
-    if !parameters && cursor.accept_any(&["COLUMNS", "FIELDS", "FULL COLUMNS", "FULL FIELDS"]) {
+    if cursor.accept_any(&["COLUMNS", "FIELDS", "FULL COLUMNS", "FULL FIELDS"]) {
         let table = table_from(cursor, database)?;
         return session(SessionStatement::ShowDefinitions(Shown::Columns(table)));
     }
@@ -138,7 +147,7 @@ pub(super) fn recognise(
     let global = cursor.is("GLOBAL");
     cursor.accept_any(&["GLOBAL", "SESSION", "LOCAL"]);
     if cursor.accept("VARIABLES")
-        && let Ok(Some(like)) = pattern(cursor, &["Variable_name"], "SHOW VARIABLES")
+        && let Some(Some(like)) = pattern(cursor, &["Variable_name"])
         && like.get(..OWN.len()).is_some_and(|start| start.eq_ignore_ascii_case(OWN))
     {
         return session(SessionStatement::ShowVariables { global, like });
@@ -146,8 +155,10 @@ pub(super) fn recognise(
     cursor.index = start;
     cursor.accept_any(&["GLOBAL", "SESSION", "LOCAL"]);
     if cursor.accept("STATUS") {
-        let like = pattern(cursor, &["Variable_name"], "SHOW STATUS")?;
-        return session(SessionStatement::ShowStatus { like });
+        return session(match pattern(cursor, &["Variable_name"]) {
+            Some(like) => SessionStatement::ShowStatus { like },
+            None => otherwise(cursor)?,
+        });
     }
     cursor.index = start;
     if ON_ANY_SHARD.iter().any(|words| cursor.are(words)) {
@@ -174,8 +185,10 @@ fn table_from(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Tab
 
 /// What would tell one shard's place in its binlog.
 const BINLOGS: [&str; 4] = ["MASTER STATUS", "MASTER LOGS", "BINARY LOGS", "BINLOG STATUS"];
-/// Columns of SHOW TABLE STATUS that a shard only knows its part of.
-const FIGURES: [&str; 8] = [
+/// Columns of which a shard knows its own part: figures of tables, and which keys are unique.
+const OF_CLUSTER: [&str; 10] = [
+    "Key",
+    "Non_unique",
     "Rows",
     "Avg_row_length",
     "Data_length",
@@ -186,21 +199,34 @@ const FIGURES: [&str; 8] = [
     "Update_time",
 ];
 
+/// A SHOW whose WHERE has a token for which it has to be applied to the cluster's answer.
+fn filtered(
+    tokens: &Tokens<'_>,
+    is_one: fn(&Tokens<'_>, usize) -> bool,
+) -> Option<SessionStatement> {
+    let at = (1..tokens.len()).find(|at| tokens.is_keyword(*at, "WHERE"))?;
+    (at + 1..tokens.len()).find(|at| is_one(tokens, *at))?;
+    let pieces = Pieces::from_tokens(tokens);
+    let at = (1..pieces.len()).find(|at| pieces.is_word(*at, "WHERE"))?;
+    let splicer = Splicer { pieces: &pieces, edits: Edits::default(), params: None };
+    let (show, condition) = (splicer.text(0..at), splicer.text(at + 1..pieces.len()));
+    Some(SessionStatement::ShowWhere { show, condition })
+}
+
+/// Whether one shard may be wrong about a token of a condition: a query, a call, or such a column.
+fn needs_cluster(tokens: &Tokens<'_>, at: usize) -> bool {
+    let Some(name) = tokens.identifier(at) else { return false };
+    let is = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(&name));
+    let is_call =
+        tokens.kind(at + 1) == Some(TokenKind::LeftParen) && !is(&["AND", "OR", "NOT", "IN"]);
+    is_call || is(&["SELECT"]) || is(&OF_CLUSTER)
+}
+
 /// `[FROM | IN database] [LIKE .. | WHERE ..]`.
 fn table_status(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     let mut database = None;
     if cursor.accept_any(&["FROM", "IN"]) {
         database = Some(cursor.identifier().ok_or_else(|| cursor.unexpected("a database"))?);
-    }
-    let names_figure = (cursor.index..cursor.tokens.len()).any(|index| {
-        let name = cursor.tokens.identifier(index);
-        name.is_some_and(|name| FIGURES.iter().any(|one| one.eq_ignore_ascii_case(&name)))
-    });
-    if names_figure {
-        return Err(Refusal::not_supported(
-            "each shard would compare its own part of the figures",
-            "leave them out of WHERE, and look at the answer",
-        ));
     }
     Ok(SessionStatement::ShowTableStatus { database })
 }
@@ -264,14 +290,10 @@ fn limit(cursor: &mut Cursor<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
     end(cursor).map(|()| result)
 }
 
-/// `[LIKE 'pattern' | WHERE column LIKE 'pattern' | WHERE column = 'name']` to the end.
-fn pattern(
-    cursor: &mut Cursor<'_, '_>,
-    columns: &[&str],
-    what: &str,
-) -> Result<Option<String>, Refusal> {
+/// `[LIKE 'pattern' | WHERE column LIKE 'pattern' | WHERE column = 'name']` to the end; None for anything else.
+fn pattern(cursor: &mut Cursor<'_, '_>, columns: &[&str]) -> Option<Option<String>> {
     if cursor.at_end() {
-        return Ok(None);
+        return Some(None);
     }
     let mut equal = false;
     if !cursor.accept("LIKE") {
@@ -281,22 +303,10 @@ fn pattern(
             });
         equal = named && cursor.accept_kind(TokenKind::Equal);
         if !named || (!equal && !cursor.accept("LIKE")) {
-            return Err(condition(what));
+            return None;
         }
     }
-    let text = cursor.string().ok_or_else(|| condition(what))?;
-    if !cursor.at_end() {
-        return Err(condition(what));
-    }
-    if !equal {
-        return Ok(Some(text));
-    }
-    Ok(Some(text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_")))
-}
-
-fn condition(what: &str) -> Refusal {
-    Refusal::not_supported(
-        format!("{what} takes LIKE 'pattern' or a comparison of the name in this version"),
-        format!("write {what} LIKE 'pattern'"),
-    )
+    let text = cursor.string().filter(|_| cursor.at_end())?;
+    let plain = || text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
+    Some(Some(if equal { plain() } else { text }))
 }

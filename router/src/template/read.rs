@@ -10,7 +10,7 @@ use crate::{
     },
     route::{Destination, Values},
 };
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, key::Literal};
 use std::collections::BTreeSet;
 
 impl Template {
@@ -56,6 +56,27 @@ impl Template {
             Ok(Plan::Compute(compute)) => Some(*compute),
             Ok(_) | Err(_) => None,
         }
+    }
+
+    /// A read with an OFFSET, which the proxy has to know where a server applies it.
+    pub(super) fn bind_page(
+        &self,
+        form: &ReadForm,
+        input: &BindInput<'_>,
+        values: Values<'_>,
+        editor: &Editor<'_>,
+    ) -> Result<Plan, BindError> {
+        let offset = match form.offset.and_then(|offset| values.get(offset)) {
+            Some(Literal::Integer(rows)) => u32::try_from(rows).unwrap_or(u32::MAX),
+            _ => 0,
+        };
+        let mut plan = self.bind_read(form, input, values, editor)?;
+        match &mut plan {
+            Plan::Single(single) => single.traits.offset = offset,
+            Plan::Compute(compute) => compute.statement.traits.offset = offset,
+            _ => {}
+        }
+        Ok(plan)
     }
 
     pub(super) fn bind_read(

@@ -73,3 +73,25 @@ SET default_tmp_storage_engine = MEMORY;
 SELECT j, COUNT(*) + 1 FROM co GROUP BY j HAVING COUNT(*) > 0 ORDER BY 1;
 SELECT MAX(n) FROM (SELECT COUNT(*) n FROM co GROUP BY g) x;
 SELECT COUNT(*) FROM co a JOIN co b ON a.g = b.id;
+#!session
+-- Changes with arguments that have more than a value.
+CREATE TABLE co_words (id INT NOT NULL PRIMARY KEY, name VARCHAR(20), n INT) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO co_words VALUES (1,'Ann',0),(2,'Anne',0),(3,'Bob',0),(4,'Rob',0),(5,'Cy',0),(6,'An',0);
+UPDATE co_words SET n = INTERVAL(id, 2, 5) WHERE name SOUNDS LIKE 'Ann' OR id = 5;
+UPDATE co_words SET name = CONCAT(name, CHAR(65, 66 USING utf8mb4), HEX(WEIGHT_STRING(CAST(id AS BINARY) AS BINARY(2)))) WHERE id > 2;
+UPDATE co_words SET name = CAST(CAST(name AS CHAR(4) BINARY) AS CHAR ASCII) WHERE id > 4;
+#! mariadb
+UPDATE co_words SET n = n + COLUMN_GET(COLUMN_CREATE('a', id AS INT, 'b', 1), 'a' AS INT);
+INSERT INTO co_words SELECT id + 10, name, INTERVAL(id, 3, 4) FROM co_words;
+DELETE FROM co_words WHERE name SOUNDS LIKE 'Anne' AND id < 10;
+SELECT * FROM co_words ORDER BY id;
+-- A shard key may get a wider type.
+#! plain
+ALTER TABLE co_words MODIFY id BIGINT NOT NULL COMMENT 'wider';
+#! cluster
+ALTER TABLE co_words MODIFY id BIGINT NOT NULL COMMENT 'wider';
+ALTER TABLE co_words CHANGE id id BIGINT NOT NULL;
+INSERT INTO co_words VALUES (5000000000,'far',0),(5000000001,'farther',0);
+SELECT name FROM co_words WHERE id = 5000000001;
+SELECT name FROM co_words WHERE id = 4;
+DROP TABLE co_words;

@@ -194,3 +194,30 @@ async fn a_copy_yields_to_clients_who_suffer() -> Result<()> {
     ensure!(check(&cluster, "d", &["h"]).await? == [40_000], "rows");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_that_are_wider_than_their_groups_first_one_move() -> Result<()> {
+    let (cluster, mut client) = start().await?;
+    let far: Vec<String> = (0..50).map(|id| format!("({})", 5_000_000_000_u64 + id)).collect();
+    let made = [
+        "CREATE TABLE d.narrow (id SMALLINT NOT NULL PRIMARY KEY) SHARD BY HASH (id)",
+        "CREATE TABLE d.beside (id INT NOT NULL PRIMARY KEY) SHARD BY HASH (id) COLOCATE (narrow)",
+        "INSERT INTO d.beside VALUES (100000), (200001), (300002), (400003), (500004), (600005)",
+    ];
+    sql::run(&mut client, &made).await?;
+    for changed in ["SMALLINT NOT NULL", "INT UNSIGNED NOT NULL", "INT NOT NULL AUTO_INCREMENT"] {
+        let alter = format!("ALTER TABLE d.beside MODIFY id {changed}");
+        ensure!(sql::error_of(&mut client, &alter).await? == 1235, "{alter}");
+    }
+    let moved = async |slots, to| {
+        let units = ["--table", "d.narrow", "--slots", slots, "--to", to, "--until", "finished"];
+        ends_with(&cluster, 0, &[&["rebalance", "start"][..], &units].concat()).await
+    };
+    moved("0-8191", "s2").await?;
+    let wider = "ALTER TABLE d.narrow MODIFY id BIGINT NOT NULL";
+    sql::run(&mut client, &[wider, &format!("INSERT INTO d.narrow VALUES {}", far.join(","))])
+        .await?;
+    moved("4096-12287", "s1").await?;
+    ensure!(check(&cluster, "d", &["narrow", "beside"]).await? == [50, 6], "rows");
+    Ok(())
+}

@@ -69,7 +69,7 @@ impl Session {
             self.queue_end(scratch.connection.capabilities(), run, &end, &payload)?;
         }
         self.client.flush(&self.registration.kill).await?;
-        self.note_result(InsertId::None, &end);
+        self.note_result(InsertId::None, run.traits.offset, &end);
         if failed {
             if run.traits.assigns_variables {
                 let state = self.unsure_of_variables(self.state_alone(), run.outgoing.sql());
@@ -81,6 +81,7 @@ impl Session {
         if end.warnings > 0 {
             self.fetch_warnings(connection, end.warnings).await;
         }
+        self.count_passed(connection, run.traits, &end).await;
         if run.traits.assigns_variables {
             let read = self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await;
             // The connection is taken to have what the session has, and it has not all of it.

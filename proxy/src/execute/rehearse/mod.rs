@@ -201,7 +201,7 @@ impl Session {
             self.queue_end(capabilities, run, &end, &payload)?;
         }
         self.client.flush(&self.registration.kill).await?;
-        self.note_result(insert_id, &end);
+        self.note_result(insert_id, 0, &end);
         Ok(())
     }
 

@@ -36,7 +36,11 @@ impl Session {
             self.values.row_count = 0;
             return self.answer_ok_at(position);
         }
-        let names = names(&*self.prepare_on_shard(query, &catalog).await?)?;
+        let own = self.state.names().clone();
+        self.state.set_names(own.in_utf8());
+        let prepared = self.prepare_on_shard(query, &catalog).await;
+        self.state.set_names(own);
+        let names = names(&*prepared?)?;
         let shard = match self.temporary.home_of(query) {
             Some(home) => home,
             None => first_shard(&catalog)?,

@@ -22,7 +22,6 @@ pub(crate) mod sharding;
 use super::{
     Position, Session,
     audited::Concern,
-    diagnostics::Level,
     failure::{BackendFailure, Failure},
     schema::{self, Definition, quoted},
     settings::{is_hidden_database, is_system_database},
@@ -164,7 +163,7 @@ impl Session {
         }
         // The shards may have said so already.
         if self.diagnostics.count() == 0 {
-            self.diagnostics.push(Level::Note, error.number, error.message);
+            self.tell_note(error.number, error.message);
         }
         Ok(())
     }
@@ -217,13 +216,17 @@ impl Session {
         }
     }
 
+    /// Asks with a text of the proxy's own: it and its answer are in UTF-8, whatever the session reads.
     pub(super) async fn ask_shard(
         &mut self,
         shard: ShardId,
         sql: &str,
     ) -> Result<TextResult, Failure> {
         let lifted = self.lift_limits();
+        let own = self.state.names().clone();
+        self.state.set_names(own.in_utf8());
         let asked = self.ask_shard_bytes(shard, sql.as_bytes()).await;
+        self.state.set_names(own);
         self.restore_limits(lifted);
         asked
     }

@@ -156,7 +156,7 @@ impl Session {
             let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
             over_shards = unique::taken_out(&mut definition, &shard_key);
             if !over_shards.is_empty() {
-                let plain = self.plain_definition(&text, &over_shards)?;
+                let plain = Self::plain_definition(&text, &over_shards)?;
                 made.forward = format!("CREATE TABLE {} {plain}", full_name(table)).into_bytes();
             }
             let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
@@ -246,6 +246,7 @@ impl Session {
         }
         let mut restart = self.asked_number(now, rehearsed.definition.auto_increment, sql);
         if let Some(old) = catalog.table_by_id(id) {
+            values::check_key_stays(old, &rehearsed.definition)?;
             self.check_new_columns(old, &rehearsed.definition).await?;
             if old.auto_increment.is_none() && rehearsed.definition.auto_increment.is_some() {
                 // Numbers go on behind those that rows have.
@@ -261,14 +262,7 @@ impl Session {
     }
 
     /// What the servers make of a new table: plain indexes in the place of keys that the cluster keeps unique.
-    fn plain_definition(&self, text: &str, keys: &[UniqueKey]) -> Result<String, SqlError> {
-        // It is the servers' own text, and is sent as the session's.
-        if !text.is_ascii() && !self.state.names().client_is_utf8() {
-            return Err(SqlError::not_supported(
-                "a unique key without the shard key, and other characters than ASCII in the definition",
-                "SET NAMES utf8mb4 first",
-            ));
-        }
+    fn plain_definition(text: &str, keys: &[UniqueKey]) -> Result<String, SqlError> {
         unique::plain(text, keys).map_err(|name| {
             SqlError::not_supported(
                 format!(

@@ -9,7 +9,10 @@ use crate::{
         schema::{Definition, quoted},
     },
 };
-use shardline_model::catalog::{Table, TableKind};
+use shardline_model::{
+    catalog::{Table, TableKind},
+    key::KeyType,
+};
 use shardline_router::plan::TableName;
 
 /// What says something else on each server, as they write it in defaults.
@@ -26,6 +29,29 @@ pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlEr
   format!("the shard key column '{name}' has ON UPDATE: a row would stay where its old value belongs"),
   "leave ON UPDATE out",
  )))
+}
+
+/// Refuses a definition under which a row's shard key would be another one than it was.
+pub(super) fn check_key_stays(table: &Table, after: &Definition) -> Result<(), SqlError> {
+    for &place in table.sharding().iter().flat_map(|sharding| &sharding.key_columns) {
+        let old = &table.columns[place];
+        let new = after.columns.iter().position(|new| new.name.eq_ignore_ascii_case(&old.name));
+        let Some(new) = new else { continue };
+        // What is no shard key at all is refused by the catalog.
+        let types = KeyType::of_column(old).ok().zip(KeyType::of_column(&after.columns[new]).ok());
+        // A 0 would get a number.
+        let is_numbered = after.auto_increment == Some(new) && table.auto_increment != Some(place);
+        if is_numbered || types.is_some_and(|(old, new)| !old.fits_into(&new)) {
+            return Err(SqlError::not_supported(
+                format!(
+                    "values of the shard key column '{}' may change, and their rows would stay where they are",
+                    old.name
+                ),
+                "give it a wider type of its kind, or create a new table and copy the rows",
+            ));
+        }
+    }
+    Ok(())
 }
 
 impl Session {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, number},
-    session::{Session, diagnostics::Level, failure::Failure, schema::Definition},
+    session::{Session, failure::Failure, schema::Definition},
 };
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -59,10 +59,6 @@ impl Session {
                 "write such text in utf8mb4",
             )
         })?;
-        if !select.is_ascii() && !self.state.names().client_is_utf8() {
-            let reason = "the view holds letters that are not ASCII";
-            return Err(SqlError::not_supported(reason, "SET NAMES utf8mb4 first").into());
-        }
         let change = created(view, definition, select.clone());
         let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
         changes.push(change);
@@ -119,7 +115,7 @@ impl Session {
             (false, true) => {
                 for name in missing {
                     let text = SqlError::unknown_view(&name).message;
-                    self.diagnostics.push(Level::Note, number::UNKNOWN_VIEW, text);
+                    self.tell_note(number::UNKNOWN_VIEW, text);
                 }
                 Ok(())
             }

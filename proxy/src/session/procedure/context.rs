@@ -4,7 +4,7 @@ use super::Stopped;
 use crate::{
     error::SqlError,
     procedure::Frame,
-    session::{Position, Session, named::with_values, schema::quoted, statement::Statement},
+    session::{Position, Session, schema::quoted},
     state::{Names, SqlLiteral},
 };
 use parking_lot::Mutex;
@@ -13,10 +13,9 @@ use shardline_router::{
     lexer::SqlMode,
     plan::TableName,
     procedure::{self, Procedure},
-    template::written,
 };
 use shardline_wire::{OkPacket, status::Status};
-use std::{borrow::Cow, collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc};
 
 /// Definitions that a proxy keeps as programs.
 const KNOWN_MAX: usize = 1_000;
@@ -68,20 +67,6 @@ pub(super) struct Before {
 }
 
 impl Session {
-    /// A CALL with its parameters written out.
-    pub(super) fn with_literals<'a>(
-        &self,
-        statement: &Statement<'a>,
-    ) -> Result<Cow<'a, [u8]>, SqlError> {
-        let Some(literals) = statement.literals.filter(|literals| !literals.is_empty()) else {
-            return Ok(Cow::Borrowed(statement.sql));
-        };
-        let values = literals.iter().map(|literal| written(literal, self.mode));
-        let values: Vec<_> = values.collect();
-        let text = with_values(statement.sql, self.mode, &values)?;
-        Ok(Cow::Owned(text))
-    }
-
     /// Makes conversions before any is missed: a transaction that has called one keeps others from making it.
     pub(super) async fn prepare_conversions(&self, frame: &Frame) {
         let newest = self.catalog().shards.keys().next_back().copied();
@@ -152,7 +137,7 @@ impl Session {
                 definition.database_collation.clone(),
             ),
         };
-        self.mode.utf8 = inside.are_utf8();
+        (self.mode.utf8, self.mode.utf8_names) = (inside.are_utf8(), true);
         self.state.set_names(inside);
         self.state.set_database(Some(&name.database));
         Ok(before)

@@ -59,12 +59,21 @@ impl Session {
 
     /// The rows of a query, which the client does not see.
     pub(in crate::session) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
-        let counts = (self.values.row_count, self.values.found_rows);
         let names = self.read_utf8()?;
+        let rows = self.rows_as_shown(sql).await;
+        self.state.set_names(names);
+        rows
+    }
+
+    /// The same in the character set of the session's results.
+    pub(in crate::session) async fn rows_as_shown(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<TextResult, Stopped> {
+        let counts = (self.values.row_count, self.values.found_rows);
         let lifted = self.lift_limits();
         let held = self.held(sql, Protocol::Text, ROWS_BYTES_MAX, Overflow::Drop).await;
         self.restore_limits(lifted);
-        self.state.set_names(names);
         (self.values.row_count, self.values.found_rows) = counts;
         let held = held?;
         if held.overflown {

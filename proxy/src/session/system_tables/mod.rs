@@ -1,13 +1,14 @@
 //! `information_schema` as one server's. A query that any one shard answers would see that shard's figures there, and what
 //! Shardline keeps for itself. Some of its tables stand for derived ones, which servers merge into the query: without
-//! Shardline's own schema and tables, with the figures of all shards, with keys that are unique over all shards.
+//! Shardline's own schema and tables, with the figures of all shards, with keys that are unique over all shards, with the
+//! cluster's sessions.
 
 mod named;
 mod stand_in;
 
 use self::{
     named::Query,
-    stand_in::{FIGURES, StandIn, TABLES},
+    stand_in::{FIGURES, PARTITIONS, PROCESSLIST, StandIn, TABLES, name_of},
 };
 use super::{
     Session,
@@ -16,23 +17,27 @@ use super::{
 };
 use shardline_router::plan::{ShardSql, Single, Target};
 
-/// What every shard tells of its tables, as SHOW TABLE STATUS calls it. The session's own limit is for its answers.
-const STATUS: &str = "SELECT CONCAT(TABLE_SCHEMA, 0x00, TABLE_NAME) AS Name, TABLE_ROWS AS `Rows`, AVG_ROW_LENGTH AS Avg_row_length, \
-     DATA_LENGTH AS Data_length, INDEX_LENGTH AS Index_length, DATA_FREE AS Data_free, AUTO_INCREMENT AS Auto_increment, \
-     UPDATE_TIME AS Update_time FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA NOT IN \
-     ('information_schema', 'mysql', 'performance_schema', 'sys', '_shardline') LIMIT 18446744073709551615";
-
-/// Whether a plan may need another text; most do not.
-pub(super) fn is_asked(single: &Single, sql: &[u8]) -> bool {
-    let sql = match (single.target, &single.sql) {
-        (Target::Shard(_), _) => return false,
-        (Target::Any, ShardSql::Unchanged) => sql,
-        (Target::Any, ShardSql::Edited { sql, .. }) => sql.as_slice(),
+/// What every shard tells of the rows of TABLES or PARTITIONS, as SHOW TABLE STATUS calls it. The session's own limit is for its answers.
+fn status_of(table: &str) -> String {
+    let (next, kind) = match table {
+        TABLES => ("AUTO_INCREMENT", "TABLE_TYPE = 'BASE TABLE' AND"),
+        _ => ("NULL", ""),
     };
-    named::is_mentioned(sql)
+    format!(
+        "SELECT CONCAT(TABLE_SCHEMA, 0x00, {}) AS Name, TABLE_ROWS AS `Rows`, AVG_ROW_LENGTH AS Avg_row_length, \
+         DATA_LENGTH AS Data_length, INDEX_LENGTH AS Index_length, DATA_FREE AS Data_free, {next} AS Auto_increment, \
+         UPDATE_TIME AS Update_time FROM information_schema.{table} AS t WHERE {kind} TABLE_SCHEMA NOT IN \
+         ('information_schema', 'mysql', 'performance_schema', 'sys', '_shardline') LIMIT 18446744073709551615",
+        name_of(table)
+    )
 }
 
 impl Session {
+    /// Whether a plan may need another text; most do not.
+    pub(super) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
+        single.target == Target::Any && named::is_mentioned(sql, self.state.database())
+    }
+
     /// A plan for any one shard, with the text to send instead; None when nothing in it is to be replaced.
     pub(super) async fn as_one_server(
         &mut self,
@@ -43,17 +48,19 @@ impl Session {
             ShardSql::Unchanged => (sql, true),
             ShardSql::Edited { sql, keeps_parameters } => (sql.as_slice(), *keeps_parameters),
         };
-        let Some(query) = Query::read(sql, self.mode) else { return Ok(None) };
+        let Some(query) = Query::read(sql, &self.view()) else { return Ok(None) };
         let catalog = self.catalog();
-        let mut figures = Vec::new();
-        if query.tables().contains(&TABLES) && query.reads_any(&FIGURES) && catalog.shards.len() > 1
-        {
-            figures = self.figures().await?;
-        }
-        let mariadb = self.shared.wire.server_version.contains("MariaDB");
-        let stand_in = StandIn { query: &query, catalog: &catalog, figures: &figures, mariadb };
+        let (status, mariadb) = (&self.own_status(), self.mode.is_mariadb());
+        let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
         let mut texts = Vec::new();
         for table in query.tables() {
+            let (figures, sessions) = &match table {
+                TABLES | PARTITIONS if has_figures => (self.figures(table).await?, Vec::new()),
+                PROCESSLIST => (Vec::new(), self.sessions_shown().await?),
+                _ => Default::default(),
+            };
+            let stand_in =
+                StandIn { query: &query, catalog: &catalog, figures, sessions, status, mariadb };
             let asked = format!("SELECT * FROM information_schema.{table} LIMIT 0");
             let columns = self.ask_any(asked.as_bytes()).await?.columns;
             let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
@@ -63,14 +70,15 @@ impl Session {
         Ok(Some(Single { sql: ShardSql::Edited { sql, keeps_parameters }, ..single.clone() }))
     }
 
-    /// What all shards together tell of each table: its schema and name with a zero between them, then [`FIGURES`].
-    async fn figures(&mut self) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
+    /// What all shards together tell of each table or partition: its schema and name with a zero between them, then [`FIGURES`].
+    async fn figures(&mut self, of: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
         let catalog = self.catalog();
         let mut merged = Merged::default();
         for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
-            let told = self.ask_shard(shard, STATUS).await?;
+            let told = self.ask_shard(shard, &status_of(of)).await?;
             merged.add(told, &|name| {
-                let (database, table) = name.split_once('\0').unwrap_or_default();
+                let mut names = name.split('\0');
+                let [database, table] = [(); 2].map(|()| names.next().unwrap_or_default());
                 counts(&catalog, database, table, shard)
             });
         }

@@ -2,7 +2,10 @@
 
 use super::stand_in::CORRECTED;
 use shardline_model::predicate::quote_identifier;
-use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_router::{
+    lexer::{Lexer, TokenKind, Tokens},
+    view::SessionView,
+};
 use std::{borrow::Cow, ops::Range};
 
 const SCHEMA: &str = "information_schema";
@@ -41,29 +44,38 @@ const COLUMN_TOKENS: usize = 5;
 /// The longest name that a column can be given, in characters.
 const NAME_MAX: usize = 256;
 
-/// Whether the schema's name is anywhere in a text.
-pub(super) fn is_mentioned(sql: &[u8]) -> bool {
-    sql.len() > SCHEMA.len()
-        && sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
+/// Whether the schema's name is anywhere in a text, or it is the session's database.
+pub(super) fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
+    is_schema(database)
+        || sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
+}
+
+fn is_schema(database: Option<&str>) -> bool {
+    database.is_some_and(|name| name.eq_ignore_ascii_case(SCHEMA))
 }
 
 /// A query that reads such tables.
 pub(super) struct Query<'a> {
     sql: &'a [u8],
     tokens: Tokens<'a>,
-    /// The token of the schema's name, and the table: where one is read, or qualifies a column.
-    places: Vec<(usize, &'static str)>,
+    /// The tokens of a table's name, and the table: where one is read, or qualifies a column.
+    places: Vec<(Range<usize>, &'static str)>,
     all_columns: bool,
 }
 
 impl<'a> Query<'a> {
     /// None when it reads none of them, or names one where that is not understood.
-    pub(super) fn read(sql: &'a [u8], mode: SqlMode) -> Option<Self> {
-        let tokens = Lexer::tokenize(sql, mode).ok().filter(|_| is_mentioned(sql))?;
-        let places = (0..tokens.len()).filter_map(|index| Some((index, named(&tokens, index)?)));
-        let places: Vec<_> = places.collect();
-        let understood =
-            |(index, _): &(usize, _)| qualifies(&tokens, *index) || is_read(&tokens, *index);
+    pub(super) fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
+        let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
+        let place = |index: usize| match named(&tokens, index) {
+            Some(table) => Some((index..index + 3, table)),
+            None if is_schema(view.database) => Some((index..index + 1, bare(&tokens, index)?)),
+            None => None,
+        };
+        let places: Vec<_> = (0..tokens.len()).filter_map(place).collect();
+        let understood = |(name, _): &(Range<usize>, _)| {
+            qualifies(&tokens, name.start) || is_read(&tokens, name.start)
+        };
         if places.is_empty() || !places.iter().all(understood) {
             return None;
         }
@@ -102,16 +114,16 @@ impl<'a> Query<'a> {
     /// The text with these in the places of the tables.
     pub(super) fn with(&self, texts: &[(&'static str, String)]) -> Vec<u8> {
         let mut edits = self.names();
-        for (index, table) in &self.places {
-            let place = self.start(*index)..self.end(*index + 2);
-            let written = self.tokens.text(*index + 2);
-            if qualifies(&self.tokens, *index) {
+        for (name, table) in &self.places {
+            let place = self.start(name.start)..self.end(name.end - 1);
+            let written = self.tokens.text(name.end - 1);
+            if qualifies(&self.tokens, name.start) {
                 edits.push((place, written.to_vec()));
                 continue;
             }
             let text = texts.iter().find(|(name, _)| name == table);
             let mut text = text.map_or_else(Vec::new, |(_, text)| text.clone().into_bytes());
-            if !is_aliased(&self.tokens, *index + 3) {
+            if !is_aliased(&self.tokens, name.end) {
                 text.extend_from_slice(b" AS ");
                 text.extend_from_slice(written);
             }
@@ -130,7 +142,8 @@ impl<'a> Query<'a> {
 
     /// Columns whose text changes are called by what it was, as a server does.
     fn names(&self) -> Vec<(Range<usize>, Vec<u8>)> {
-        let changes = |item: &Range<usize>| self.places.iter().any(|(at, _)| item.contains(at));
+        let changes =
+            |item: &Range<usize>| self.places.iter().any(|(name, _)| item.contains(&name.start));
         let items = items(&self.tokens).into_iter().filter(changes);
         let is_column = |item: &Range<usize>| {
             qualifies(&self.tokens, item.start) && item.len() == COLUMN_TOKENS
@@ -205,13 +218,27 @@ fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
     if qualified || !tokens.identifier(index)?.eq_ignore_ascii_case(SCHEMA) {
         return None;
     }
-    let name = tokens.identifier(index + 2)?;
-    CORRECTED.into_iter().find(|table| table.eq_ignore_ascii_case(&name))
+    corrected(&tokens.identifier(index + 2)?)
+}
+
+/// A table without its schema at that token, where nothing but a table may stand.
+fn bare(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
+    let table = corrected(&tokens.identifier(index)?)?;
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let clause = (0..index).rfind(|at| {
+        is_any(*at, &["SELECT", "WHERE", "BY", "HAVING", "ON"]) || is_any(*at, &BEFORE_TABLES)
+    })?;
+    let is_table = is_any(clause, &BEFORE_TABLES) && is_read(tokens, index);
+    (is_table && tokens.kind(index + 1) != Some(TokenKind::Dot)).then_some(table)
+}
+
+fn corrected(name: &str) -> Option<&'static str> {
+    CORRECTED.into_iter().find(|table| table.eq_ignore_ascii_case(name))
 }
 
 /// Whether a column stands behind it.
 fn qualifies(tokens: &Tokens<'_>, index: usize) -> bool {
-    tokens.kind(index + 3) == Some(TokenKind::Dot)
+    [1, 3].iter().all(|behind| tokens.kind(index + behind) == Some(TokenKind::Dot))
 }
 
 /// Whether a table stands there that is read.
@@ -259,7 +286,7 @@ mod tests {
                 ),
             ),
         ] {
-            let query = Query::read(sql.as_bytes(), SqlMode::default());
+            let query = Query::read(sql.as_bytes(), &SessionView::default());
             let text = query.map(|query| query.with(&[("TABLES", "(T)".to_owned())]));
             let text = text.map(|text| String::from_utf8(text).expect("UTF-8"));
             assert_eq!(text.as_deref(), expected, "{sql}");
@@ -269,7 +296,7 @@ mod tests {
     #[test]
     fn columns_are_called_as_they_are_written() {
         let read = |sql: &'static str| {
-            Query::read(sql.as_bytes(), SqlMode::default()).expect("a query of such a table")
+            Query::read(sql.as_bytes(), &SessionView::default()).expect("a query of such a table")
         };
         let named = read("SELECT Table_name, COUNT(*) FROM information_schema.tables");
         assert_eq!(named.spelling("TABLE_NAME").as_deref(), Some("Table_name"));

@@ -1,7 +1,7 @@
 //! What stands for a table of `information_schema`: a derived one with the same columns. Pure.
 
 use super::named::Query;
-use crate::session::ddl::global::PREFIX;
+use crate::{registry::SessionView, session::ddl::global::PREFIX};
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
@@ -10,18 +10,23 @@ use shardline_model::{
 use shardline_router::{reserved::OWN_SCHEMA, trigger};
 
 pub(super) const TABLES: &str = "TABLES";
+pub(super) const PARTITIONS: &str = "PARTITIONS";
+pub(super) const PROCESSLIST: &str = "PROCESSLIST";
 /// The tables that others stand for.
-pub(super) const CORRECTED: [&str; 8] = [
+pub(super) const CORRECTED: [&str; 11] = [
     "COLUMNS",
+    "GLOBAL_STATUS",
     "KEY_COLUMN_USAGE",
-    "PARTITIONS",
+    PARTITIONS,
+    PROCESSLIST,
     "SCHEMATA",
+    "SESSION_STATUS",
     "STATISTICS",
     "TABLE_CONSTRAINTS",
     TABLES,
     "TRIGGERS",
 ];
-/// Columns of TABLES that are figures of one server.
+/// Columns of TABLES and PARTITIONS that are figures of one server.
 pub(super) const FIGURES: [&str; 7] = [
     "TABLE_ROWS",
     "AVG_ROW_LENGTH",
@@ -36,8 +41,12 @@ pub(super) const FIGURES: [&str; 7] = [
 pub(super) struct StandIn<'a> {
     pub(super) query: &'a Query<'a>,
     pub(super) catalog: &'a Catalog,
-    /// For each table its schema and name, then [`FIGURES`].
+    /// For each table or partition its schema and [name](name_of), then [`FIGURES`].
     pub(super) figures: &'a [Vec<Option<Vec<u8>>>],
+    /// The cluster's, where they are asked for.
+    pub(super) sessions: &'a [SessionView],
+    /// Status variables that the proxy knows better.
+    pub(super) status: &'a [(&'static str, String)],
     /// Its servers call columns as the query writes them.
     pub(super) mariadb: bool,
 }
@@ -54,16 +63,19 @@ impl StandIn<'_> {
             "(SELECT {} FROM information_schema.{table} AS t",
             items.collect::<Vec<_>>().join(", ")
         );
-        if table == TABLES && !self.figures.is_empty() {
+        if !self.figures.is_empty() {
             let figures = self.figures.iter().enumerate();
             let figures: Vec<_> = figures.filter_map(|(at, row)| of_table(row, at == 0)).collect();
             let figures = figures.join(" UNION ALL ");
-            let on = "f.d = t.TABLE_SCHEMA AND f.n = t.TABLE_NAME";
+            let on = format!("f.d = t.TABLE_SCHEMA AND f.n = {}", name_of(table));
             text.push_str(&format!(" LEFT JOIN ({figures}) AS f ON {on}"));
         }
         text.push_str(&match table {
             "SCHEMATA" => format!(" WHERE t.SCHEMA_NAME <> '{OWN_SCHEMA}'"),
             "TRIGGERS" => format!(" WHERE t.TRIGGER_SCHEMA <> '{OWN_SCHEMA}'"),
+            "GLOBAL_STATUS" | "SESSION_STATUS" => String::new(),
+            // The server's own connections are none of the cluster's sessions.
+            PROCESSLIST => " WHERE FALSE".to_owned(),
             _ => {
                 let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
                 let of_index = format!(" AND LEFT(t.TABLE_NAME, {}) <> '{PREFIX}'", PREFIX.len());
@@ -76,6 +88,10 @@ impl StandIn<'_> {
                 let values: Vec<_> = columns.iter().map(value).collect();
                 text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
             }
+        }
+        for session in self.sessions {
+            let values: Vec<_> = columns.iter().map(|column| of_session(column, session)).collect();
+            text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
         }
         text.push(')');
         text
@@ -90,7 +106,17 @@ impl StandIn<'_> {
     fn value(&self, table: &str, column: &str) -> String {
         let plain = format!("t.{}", quote_identifier(column));
         match (table, column) {
-            (TABLES, figure) if FIGURES.contains(&figure) && !self.figures.is_empty() => {
+            ("GLOBAL_STATUS" | "SESSION_STATUS", "VARIABLE_VALUE") => {
+                let own = self
+                    .status
+                    .iter()
+                    .map(|(name, value)| format!("WHEN '{name}' THEN {}", hex(value)));
+                format!(
+                    "CASE t.VARIABLE_NAME {} ELSE {plain} END",
+                    own.collect::<Vec<_>>().join(" ")
+                )
+            }
+            (_, figure) if FIGURES.contains(&figure) && !self.figures.is_empty() => {
                 format!("IF(f.n IS NULL, {plain}, f.{figure})")
             }
             ("STATISTICS", "NON_UNIQUE") => {
@@ -109,6 +135,31 @@ impl StandIn<'_> {
             }
             _ => plain,
         }
+    }
+}
+
+/// What tells the rows `t` of TABLES or PARTITIONS apart within their schema: the table's name comes first.
+pub(super) fn name_of(table: &str) -> &'static str {
+    match table {
+        PARTITIONS => "CONCAT_WS(0x00, t.TABLE_NAME, t.PARTITION_NAME, t.SUBPARTITION_NAME)",
+        _ => "t.TABLE_NAME",
+    }
+}
+
+/// A value of a session's row in PROCESSLIST. What no proxy counts is 0.
+fn of_session(column: &str, session: &SessionView) -> String {
+    match column {
+        "ID" => session.id.to_string(),
+        "USER" => hex(&session.user),
+        "HOST" => hex(&session.host),
+        "DB" => session.database.as_deref().map_or_else(|| "NULL".to_owned(), hex),
+        "COMMAND" => hex(&session.command),
+        "TIME" => session.elapsed.as_secs().to_string(),
+        "TIME_MS" => format!("{:.3}", session.elapsed.as_secs_f64() * 1e3),
+        "STATE" => hex(&session.state),
+        "INFO" | "INFO_BINARY" if session.statement.is_empty() => "NULL".to_owned(),
+        "INFO" | "INFO_BINARY" => hex(&String::from_utf8_lossy(&session.statement)),
+        _ => "0".to_owned(),
     }
 }
 

@@ -53,7 +53,7 @@ impl Names {
     ) -> Self {
         let mut finder = Finder { pieces, names: Vec::new(), found: Self::default() };
         // Otherwise a copy would not have the same rows, or a name may mean two things: the server says what it cannot do.
-        let copies_queries = pieces.mode.server_version < 100_000
+        let copies_queries = !pieces.mode.is_mariadb()
             && functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
             && !functions::assigns_variables(pieces)
             && facts.instances.iter().all(|instance| !instance.is_hidden)

@@ -65,7 +65,7 @@ impl Brought {
         let mut names: Vec<&str> =
             self.table.columns.iter().filter(may_be).map(|one| one.name.as_str()).collect();
         let clause = self.choice.as_ref().map(|choice| places::choice(pieces, choice.name.end));
-        if names.len() < 2 || pieces.mode.server_version < 100_000 {
+        if names.len() < 2 || !pieces.mode.is_mariadb() {
             if !clause.is_some_and(|clause| places::reads_past(pieces, clause)) {
                 return;
             }

@@ -90,8 +90,10 @@ pub(crate) fn bind(
         }
         Affected::Sum => format!("the rows of {} belong to several shards", form.table.name),
     };
+    let numbered = |rows: Vec<usize>| rows.into_iter().map(|row| row as u64 + 1).collect();
     Ok(Plan::Write(Write {
         parts,
+        rows: placed.into_iter().map(|(shard, rows)| (shard, numbered(rows))).collect(),
         opens_no_snapshot: form.traits.opens_no_snapshot,
         affected,
         insert_id,
@@ -278,8 +280,8 @@ pub(crate) fn default_part(
     let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
     let sql = default.text.as_bytes();
     // MySQL prints texts without quotes.
-    let is_sql = mode.server_version >= 100_000
-        || matches!(key_type, KeyType::Integer { .. } | KeyType::Decimal { .. });
+    let is_sql =
+        mode.is_mariadb() || matches!(key_type, KeyType::Integer { .. } | KeyType::Decimal { .. });
     let literal = Lexer::tokenize(sql, mode).ok().filter(|_| is_sql).and_then(|tokens| {
         let pieces = Pieces::from_tokens(&tokens);
         let negative = pieces.is(0, crate::lexer::TokenKind::Minus);
@@ -326,8 +328,12 @@ fn inexact(column: &str, why: &str) -> Refusal {
 
 /// Whether a shard would say otherwise of a row because it gets that one alone: in modes that are not strict, servers
 /// refuse a NULL where none may be in a single row of VALUES, and change it in several ones and in those of a query.
-fn differs_alone(form: &InsertForm, row: &Row, values: &Values<'_>) -> bool {
-    let can_be_query = form.layout.tail.is_empty() && !form.layout.set_form;
+fn differs_alone(form: &InsertForm, pieces: &Pieces<'_>, row: &Row, values: &Values<'_>) -> bool {
+    // A query does not see the row's other values.
+    let is_column =
+        |at| pieces.identifier(at).is_some_and(|name| form.table.column(&name).is_some());
+    let can_be_query =
+        form.layout.tail.is_empty() && !form.layout.set_form && !row.pieces.clone().any(is_column);
     let may_be_null = |source: &Source| match source {
         Source::Value(value) => values.get(*value) == Some(Literal::Null),
         Source::Expression => true,
@@ -358,7 +364,7 @@ fn part(
     };
     if let [row] = rows
         && let Some(row) = form.rows.get(*row)
-        && differs_alone(form, row, values)
+        && differs_alone(form, pieces, row, values)
     {
         let mut text = splicer.text(form.layout.head.start..form.layout.values_word);
         text.extend_from_slice(b" SELECT");

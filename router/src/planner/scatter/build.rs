@@ -172,10 +172,7 @@ impl<'a> Builder<'a> {
             }
         }
         // MariaDB orders groups by their keys.
-        if shape.order_by.is_empty()
-            && !shape.distinct
-            && self.pieces.mode.server_version >= 100_000
-        {
+        if shape.order_by.is_empty() && !shape.distinct && self.pieces.mode.is_mariadb() {
             self.order_by_keys(group, &mut merge)?;
         }
         self.in_groups = false;

@@ -11,6 +11,7 @@ use crate::{
         weight::{Comparison, column_comparison},
     },
 };
+use smallvec::SmallVec;
 use sqlparser::ast::{SelectItem, SelectItemQualifiedWildcardKind};
 use std::ops::Range;
 
@@ -178,7 +179,7 @@ pub(crate) fn column_at(
     if !matches!(expr.len(), 1 | 3 | 5) {
         return None;
     }
-    let mut parts = Vec::new();
+    let mut parts = SmallVec::<[_; 3]>::new();
     for (offset, index) in expr.enumerate() {
         if offset % 2 == 0 {
             parts.push(pieces.identifier(index)?);
@@ -186,7 +187,7 @@ pub(crate) fn column_at(
             return None;
         }
     }
-    let parts: Vec<&str> = parts.iter().map(|part| part.as_ref()).collect();
+    let parts: SmallVec<[&str; 3]> = parts.iter().map(|part| part.as_ref()).collect();
     facts.column(0, &parts)
 }
 
@@ -213,7 +214,7 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
     ];
     let (_, function) = names.into_iter().find(|(name, _)| pieces.is_word(expr.start, name))?;
     // MySQL's are bytes where the argument is.
-    if matches!(function, Bits(_)) && pieces.mode.server_version < 100_000 {
+    if matches!(function, Bits(_)) && !pieces.mode.is_mariadb() {
         return None;
     }
     let open = expr.start + 1;

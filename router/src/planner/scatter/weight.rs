@@ -142,11 +142,12 @@ impl Weights {
                 Err(refused())
             }
             Comparison::Unknown => {
-                // The pad of the expression's own collation; empty where it does not pad.
+                // The pad of the expression's own collation; empty where it does not pad. A pattern in the
+                // connection's collation could not be compared with the name.
                 let mut pad = b"IF(COLLATION(".to_vec();
                 pad.extend_from_slice(text);
                 pad.extend_from_slice(
-                    b") REGEXP '^binary$|nopad|_0900_', '', WEIGHT_STRING(CONCAT(LEFT(",
+                    b") REGEXP _ascii'^binary$|nopad|_0900_', '', WEIGHT_STRING(CONCAT(LEFT(",
                 );
                 pad.extend_from_slice(text);
                 pad.extend_from_slice(b", 0), ' ')))");

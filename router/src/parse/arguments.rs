@@ -1,0 +1,28 @@
+//! Arguments that have more than a value: a type, or a character set. sqlparser knows few of these forms, and no plan
+//! depends on them.
+
+use crate::{lexer::TokenKind, parse::Pieces};
+use std::ops::Range;
+
+/// The functions that take such arguments.
+pub(super) const FUNCTIONS: &[&str] =
+    &["CAST", "CHAR", "COLUMN_ADD", "COLUMN_CREATE", "COLUMN_GET", "WEIGHT_STRING"];
+
+/// What sqlparser must not see of a call that begins at `index`, the last first.
+pub(super) fn left_out(pieces: &Pieces<'_>, index: usize) -> Vec<Range<usize>> {
+    if !pieces.is(index + 1, TokenKind::LeftParen) || !pieces.is_any_word(index, FUNCTIONS) {
+        return Vec::new();
+    }
+    // CAST needs a type: its first word stays.
+    let kept = if pieces.is_word(index, "CAST") { 2 } else { 0 };
+    let arguments = pieces.split_commas(index + 2..pieces.behind_parenthesis(index + 1) - 1);
+    let more = |argument: Range<usize>| {
+        let mut at = argument.start;
+        while at < argument.end && !pieces.is_any_word(at, &["AS", "USING"]) {
+            let opens = pieces.is(at, TokenKind::LeftParen);
+            at = if opens { pieces.behind_parenthesis(at) } else { at + 1 };
+        }
+        Some(at + kept..argument.end).filter(|more| !more.is_empty())
+    };
+    arguments.into_iter().rev().filter_map(more).collect()
+}
