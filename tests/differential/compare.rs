@@ -23,6 +23,8 @@ pub(crate) fn compare(statement: &Statement, plain: &Answer, sharded: &Answer) -
         (_, Some(error)) if error.is_refusal() => return Verdict::Refused(error.message.clone()),
         (None, None) => {}
         (Some(a), Some(b)) if a.code == b.code && a.state == b.state => {}
+        // MySQL has another number for a parameter that it cannot convert than for the literal that shards get.
+        (Some(a), Some(b)) if a.code == 3988 && matches!(b.code, 1267 | 1270 | 1271) => {}
         (a, b) => return Verdict::Different(format!("error: {a:?}\n  got:   {b:?}")),
     }
     if plain.sets.len() != sharded.sets.len() {

@@ -6,6 +6,7 @@ use crate::{
     value::Lit,
 };
 use mysql_async::Value;
+use shardline_tests::server::is_mysql;
 
 /// A piece of SQL with the parameters in it.
 #[derive(Clone, Debug, Default)]
@@ -297,7 +298,11 @@ impl<'a> Maker<'a> {
             Class::Date => ODD_DATES,
             _ => &["NULL"],
         };
-        Piece::text(self.random.of(odd))
+        Piece::text(match self.random.of(odd) {
+            // MySQL compares it with the other key of a join too: its own answer depends on the order of the tables.
+            "BINARY 'a'" if is_mysql() => "'a'",
+            other => other,
+        })
     }
 
     /// A condition that names a shard key.

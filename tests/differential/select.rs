@@ -6,6 +6,7 @@ use crate::{
     random::Random,
     table::{Class, Kind, Place, Table},
 };
+use shardline_tests::server::is_mysql;
 
 /// A SELECT being written.
 struct Select<'a> {
@@ -275,7 +276,11 @@ impl Select<'_> {
         let exact = [Class::Int, Class::Wide, Class::Decimal];
         match self.maker.random.below(6) {
             0 => {
-                let (one, other) = (self.maker.column().0, self.maker.column().0);
+                // MySQL counts too few pairs with a BIT.
+                let [one, other] =
+                    [self.maker.column(), self.maker.column()].map(|(name, column)| {
+                        if column.kind == Kind::Bit && is_mysql() { name + " + 0" } else { name }
+                    });
                 format!("COUNT(DISTINCT {one}, {other})")
             }
             pick @ (1 | 2) => match self.maker.column_of(&exact) {

@@ -266,7 +266,9 @@ fn note(pair: &mut Pair, label: &str, text: &str, error: Option<ServerError>) {
 }
 
 async fn tables(pair: &mut Pair) -> Result<BTreeSet<String>> {
-    let rows = sql::rows(&mut pair.plain, "SHOW TABLES").await?;
+    // A test may have set a limit.
+    let all = "SET STATEMENT sql_select_limit = 100000 FOR SHOW TABLES";
+    let rows = sql::rows(&mut pair.plain, all).await?;
     Ok(rows.into_iter().flatten().collect())
 }
 
