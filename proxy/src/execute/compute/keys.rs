@@ -53,7 +53,8 @@ impl<'p> Order<'p> {
             let count = if one_snapshot || count < 2 { count } else { 0 };
             (0..count).map(move |portion| ((place, portion), ROWS_UNKNOWN))
         };
-        let waiting = fetches.iter().enumerate().flat_map(portions).collect();
+        let all = fetches.iter().enumerate().flat_map(portions);
+        let waiting = all.filter(|(place, _)| !comes_with_another(fetches, *place)).collect();
         Self { fetches, waiting, brought: BTreeMap::new(), values: BTreeMap::new() }
     }
 
@@ -198,6 +199,22 @@ impl<'p> Order<'p> {
     }
 }
 
+/// Whether the rows that a portion is there for are among those of one without a condition, and it narrows none itself.
+fn comes_with_another(fetches: &[Fetch], place: Place) -> bool {
+    let portions = &fetches[place.0].portions;
+    let own = &portions[place.1];
+    let is_plain = |one: &Portion| one.parts.iter().all(|part| part.sql.len() == one.head);
+    let covers = |other: &Portion| {
+        is_plain(other)
+            && own.parts.iter().all(|part| other.parts.iter().any(|one| one.shard == part.shard))
+            && other.among.iter().all(|among| own.among.contains(among))
+    };
+    let mut ties = fetches.iter().flat_map(|fetch| &fetch.portions).flat_map(|one| &one.among);
+    !is_plain(own)
+        && portions.iter().any(covers)
+        && !ties.any(|among| (among.of.fetch, among.of.portion) == place)
+}
+
 impl Gathering {
     /// Whether anything of the rows matters.
     pub(super) fn is_over(&self) -> bool {
@@ -320,6 +337,19 @@ mod tests {
         let order = Order::new(&fetches, false);
         assert!(!order.has(0) && order.has(1));
         assert!(Order::new(&fetches, true).has(0));
+    }
+
+    #[test]
+    fn a_portion_is_left_out_whose_rows_a_wider_one_has() {
+        let tie = [("k", (0, 0), 0)];
+        let asked = |narrow: &[(&str, Place, usize)]| {
+            let references = vec![portion("", &tie), portion(" WHERE (`a` > 1)", narrow)];
+            let fetches = [fetch(vec![portion("", &[])]), fetch(references)];
+            Order::new(&fetches, true).queries().len()
+        };
+        assert_eq!(asked(&tie), 2);
+        assert_eq!(asked(&[]), 3);
+        assert_eq!(asked(&[("o", (0, 0), 0)]), 3);
     }
 
     #[test]
