@@ -407,7 +407,7 @@ async fn all_kinds_of_changes_run_as_jobs() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_shard_lost_and_names_that_are_not_understood_stop_nobody() -> Result<()> {
+async fn what_a_shard_lost_and_names_in_latin1_stop_nobody() -> Result<()> {
     let config = ClusterConfig { meta: 1, proxies: 1, ..Default::default() };
     let cluster = Cluster::start(config).await?;
     let mut client = cluster.connect(0).await?;
@@ -426,15 +426,14 @@ async fn what_a_shard_lost_and_names_that_are_not_understood_stop_nobody() -> Re
     sql::run(&mut shard, &["DROP TABLE d.t"]).await?;
     shard.disconnect().await?;
     sql::run(&mut client, &["SET NAMES latin1"]).await?;
-    for statement in
-        [&b"SELECT * FROM t\xe4"[..], b"CREATE TABLE u\xe4 (id INT)", b"DROP TABLE t\xe4"]
-    {
-        let error = client.query_drop(statement).await;
-        let Err(mysql_async::Error::Server(error)) = error else { anyhow::bail!("{error:?}") };
-        ensure!(error.code == 1235, "{error}");
-    }
+    let ids: Vec<i32> = client.query(&b"SELECT id FROM t\xe4 ORDER BY id"[..]).await?;
+    ensure!(ids == [1, 2, 3, 4], "{ids:?}");
+    client.query_drop(&b"CREATE TABLE u\xe4 (id INT)"[..]).await?;
+    client.query_drop(&b"DROP TABLE t\xe4"[..]).await?;
+    sql::run(&mut client, &["SET NAMES utf8mb4", "SELECT * FROM `u\u{e4}`"]).await?;
+    ensure!(sql::error_of(&mut client, "SELECT * FROM `t\u{e4}`").await? == 1146, "dropped");
     let begun = std::time::Instant::now();
-    sql::run(&mut client, &["SET NAMES utf8mb4", "DROP DATABASE d"]).await?;
+    sql::run(&mut client, &["DROP DATABASE d"]).await?;
     ensure!(begun.elapsed() < std::time::Duration::from_secs(30), "{:?}", begun.elapsed());
     Ok(client.disconnect().await?)
 }
