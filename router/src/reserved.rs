@@ -165,7 +165,13 @@ mod tests {
 
     #[test]
     fn variables_of_the_binlog_are_refused_by_any_spelling() {
-        for name in ["sql_log_bin", "SQL_LOG_BIN", "session.binlog_format", "pseudo_thread_id"] {
+        for name in [
+            "sql_log_bin",
+            "SQL_LOG_BIN",
+            "session.binlog_format",
+            "binlog_row_image",
+            "pseudo_thread_id",
+        ] {
             assert_eq!(variable(name).unwrap_err().code, crate::refusal::NOT_SUPPORTED, "{name}");
         }
         assert_eq!(variable("sql_lög_bin").unwrap_err().code, UNKNOWN_VARIABLE);
