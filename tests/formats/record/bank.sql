@@ -1,0 +1,18 @@
+USE bank;
+CREATE TABLE account (id BIGINT PRIMARY KEY, iban VARCHAR(34) NOT NULL, owner VARCHAR(40), balance DECIMAL(12,2) NOT NULL, UNIQUE KEY by_iban (iban));
+CREATE TABLE entry (id BIGINT AUTO_INCREMENT, account_id BIGINT NOT NULL, amount DECIMAL(12,2), note BLOB, PRIMARY KEY (id, account_id));
+CREATE TABLE ledger (booked_on DATE PRIMARY KEY, total DOUBLE);
+CREATE TABLE branch (region VARCHAR(10) PRIMARY KEY, staff INT);
+CREATE TABLE currency (code CHAR(3) PRIMARY KEY, digits TINYINT);
+CREATE TABLE settings (name VARCHAR(20) PRIMARY KEY, value JSON);
+CREATE VIEW rich AS SELECT id, balance FROM account WHERE balance > 300;
+INSERT INTO account SELECT seq, CONCAT('XX', LPAD(seq, 8, '0')), NULLIF(CONCAT('Ünïcode ''', seq % 7), 'Ünïcode ''0'), seq * 10.25 FROM seq_1_to_40;
+INSERT INTO entry (account_id, amount, note) SELECT id, -balance / 5, UNHEX('00FF0A') FROM account ORDER BY id;
+INSERT INTO ledger VALUES ('2025-12-31', 1.5), ('2026-01-01', -2e10);
+INSERT INTO branch VALUES ('north', 4), ('east', 2), ('south', NULL);
+INSERT INTO currency VALUES ('EUR', 2), ('JPY', 0);
+INSERT INTO settings VALUES ('limits', '{"daily": 500}');
+BEGIN;
+UPDATE account SET balance = balance - 1 WHERE id <= 20;
+UPDATE account SET balance = balance + 1 WHERE id > 20;
+COMMIT;
