@@ -19,13 +19,14 @@ use crate::{
     parse::{NotUnderstood, Pieces, piece_of},
     places,
     planner::functions,
+    walk::Walk,
     word::Marks,
 };
 use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind};
 use smallvec::SmallVec;
 use sqlparser::ast::{
     Expr, FromTable, Ident, Join, JoinConstraint, JoinOperator, ObjectName, Query, Select, SetExpr,
-    Statement, TableFactor, TableObject, TableWithJoins, Visit, Visitor,
+    Statement, TableFactor, TableObject, TableWithJoins, Visitor,
 };
 use std::{
     collections::BTreeSet,
@@ -203,7 +204,7 @@ pub(crate) fn bind(
         cte_names: BTreeSet::new(),
         bound_names: BTreeSet::new(),
     };
-    match statement.visit(&mut binder) {
+    match statement.walk(&mut binder) {
         ControlFlow::Continue(()) => {
             let mut facts = binder.facts;
             facts.called = Called::of(pieces, catalog, database);

@@ -41,4 +41,5 @@ mod statement_digest;
 pub mod template;
 pub mod touch;
 pub mod view;
+mod walk;
 mod word;

@@ -5,8 +5,9 @@ use crate::{
     parse::{self, Pieces, piece_of},
     planner::shape,
     template::alias,
+    walk::Walk,
 };
-use sqlparser::ast::{Select, SelectItem, Statement, Visit, Visitor};
+use sqlparser::ast::{Select, SelectItem, Statement, Visitor};
 use std::ops::{ControlFlow, Range};
 
 /// A statement with other texts for ranges of its bytes, which do not overlap. Its columns keep their names.
@@ -38,7 +39,7 @@ pub(crate) fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>) -> Ve
     let Some(Statement::Query(query)) = statement else { return shape::unnamed(pieces) };
     let mut finder = Finder { pieces, found: Vec::new() };
     // It never breaks off.
-    let _ = query.visit(&mut finder);
+    let _ = query.walk(&mut finder);
     finder.found
 }
 

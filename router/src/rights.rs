@@ -15,13 +15,14 @@ use crate::{
     planner::{Context, functions, insert::read, modify, untold},
     session::{self, Recognised},
     view::SessionView,
+    walk::Walk,
 };
 use shardline_model::{
     catalog::Catalog,
     rights::{Privileges, Rights},
     roles::Requirement,
 };
-use sqlparser::ast::{Expr, Statement, visit_expressions};
+use sqlparser::ast::{Expr, Statement};
 use std::ops::ControlFlow;
 
 /// One thing that must be allowed.
@@ -521,9 +522,10 @@ if let RoutineStatement::Create { or_replace: true, .. } = &**statement {
 
 /// Whether a change looks at columns of the rows.
 fn reads_columns(statement: &Statement) -> bool {
-    visit_expressions(statement, |expr| match expr {
-        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    })
-    .is_break()
+    statement
+        .walk_expressions(|expr| match expr {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        })
+        .is_break()
 }

@@ -2,10 +2,10 @@
 //! holds for the table's rows. So a key that is given outside reaches them.
 
 use super::{BoundColumn, Facts, column_parts, same_name};
-use crate::{conjunct::Conjuncts, parse::Pieces, planner::scatter::AGGREGATES};
+use crate::{conjunct::Conjuncts, parse::Pieces, planner::scatter::AGGREGATES, walk::Walk};
 use sqlparser::ast::{
     Expr, GroupByExpr, JoinConstraint, JoinOperator, Query, Select, SelectItem, SetExpr,
-    TableAlias, Visit, Visitor,
+    TableAlias, Visitor,
 };
 use std::ops::ControlFlow;
 
@@ -141,8 +141,8 @@ fn keys(select: &Select) -> Option<&[Expr]> {
         return None;
     }
     let totals = keys.is_empty()
-        && (select.having.visit(&mut Aggregates).is_break()
-            || select.projection.visit(&mut Aggregates).is_break());
+        && (select.having.walk(&mut Aggregates).is_break()
+            || select.projection.walk(&mut Aggregates).is_break());
     (!totals).then_some(keys.as_slice())
 }
 

@@ -3,9 +3,8 @@
 
 use super::{BoundColumn, Facts, column_parts};
 use crate::parse::Pieces;
-use sqlparser::ast::{
-    Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, Visit, Visitor,
-};
+use crate::walk::Walk;
+use sqlparser::ast::{Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, Visitor};
 use std::ops::ControlFlow;
 
 /// Ties the keys of such subqueries to those around them.
@@ -18,7 +17,7 @@ pub(super) fn learn(statement: &Statement, facts: &mut Facts, pieces: &Pieces<'_
     let (open, next) = if own { (vec![0], 1) } else { (Vec::new(), 0) };
     let mut finder = Finder { facts, pieces, open, next, found: Vec::new() };
     // It never breaks off.
-    let _ = statement.visit(&mut finder);
+    let _ = statement.walk(&mut finder);
     let found = finder.found;
     let mut conjuncts = std::mem::take(&mut facts.conjuncts);
     for (inner, outer) in found {

@@ -16,12 +16,13 @@ use crate::{
     },
     splice::{Edit, Splicer},
     template::alias,
+    walk::Walk,
 };
 use shardline_model::{
     catalog::{Catalog, Table},
     predicate::quote_identifier,
 };
-use sqlparser::ast::{Expr, Query, Select, SetExpr, Statement, TableFactor, Visit, Visitor};
+use sqlparser::ast::{Expr, Query, Select, SetExpr, Statement, TableFactor, Visitor};
 use std::{
     ops::{ControlFlow, Range},
     sync::Arc,
@@ -365,9 +366,9 @@ impl Name {
 }
 
 /// All names of columns in expressions.
-pub(super) fn names(statement: &impl Visit, pieces: &Pieces<'_>) -> Option<Vec<Name>> {
+pub(super) fn names(statement: &impl Walk, pieces: &Pieces<'_>) -> Option<Vec<Name>> {
     let mut names = Names { pieces, found: Vec::new() };
-    statement.visit(&mut names).is_continue().then_some(names.found)
+    statement.walk(&mut names).is_continue().then_some(names.found)
 }
 
 struct Names<'a> {
@@ -396,7 +397,7 @@ impl Visitor for Names<'_> {
 /// The pieces of each table in FROM, with its alias.
 fn factors(select: &Select) -> Option<Vec<Range<usize>>> {
     let mut factors = Factors { found: Vec::new() };
-    select.from.visit(&mut factors).is_continue().then_some(factors.found)
+    select.from.walk(&mut factors).is_continue().then_some(factors.found)
 }
 
 struct Factors {

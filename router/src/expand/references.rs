@@ -5,9 +5,10 @@ use crate::{
     lexer::TokenKind,
     parse::{Pieces, piece_of},
     places,
+    walk::Walk,
 };
 use shardline_model::catalog::{Catalog, Table};
-use sqlparser::ast::{ObjectName, Query, Statement, TableFactor, Visit, Visitor};
+use sqlparser::ast::{ObjectName, Query, Statement, TableFactor, Visitor};
 use std::{
     collections::VecDeque,
     ops::{ControlFlow, Range},
@@ -33,7 +34,7 @@ pub(crate) fn references(
 ) -> Vec<Reference> {
     let mut finder = Finder { pieces, database, catalog, queries: Vec::new(), found: Vec::new() };
     // It never breaks off.
-    let _ = statement.visit(&mut finder);
+    let _ = statement.walk(&mut finder);
     finder.found.sort_by_key(|reference| reference.name.start);
     finder.found
 }

@@ -24,9 +24,10 @@ use crate::{
     },
     splice::{Edit, Splicer},
     template::{BindInput, Editor, alias},
+    walk::Walk,
 };
 use shardline_model::{catalog::Column, predicate::quote_identifier};
-use sqlparser::ast::{Expr, Visit, Visitor};
+use sqlparser::ast::{Expr, Visitor};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::{ControlFlow, Range},
@@ -194,7 +195,7 @@ impl<'a> Writer<'a> {
         let parsed = parse::parse(pieces).ok()?;
         let (columns, others) = (BTreeMap::new(), BTreeSet::new());
         let mut names = Names { facts: &form.facts, pieces, columns, others };
-        if parsed.statement.visit(&mut names).is_break() {
+        if parsed.statement.walk(&mut names).is_break() {
             return None;
         }
         let mut writer = Self {

@@ -8,10 +8,11 @@ use crate::{
     plan::Refusal,
     planner::shape,
     template,
+    walk::Walk,
 };
 use sqlparser::ast::{
     BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, LimitClause, OrderByExpr, Query,
-    Select, SelectItem, SetExpr, Statement, Visit, Visitor, visit_expressions,
+    Select, SelectItem, SetExpr, Statement, Visitor,
 };
 use std::{
     collections::{BTreeMap, HashSet},
@@ -152,7 +153,7 @@ fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<T
     let mut finder =
         Finder { names, found: BTreeMap::new(), bare: HashSet::new(), items: Vec::new() };
     // It never breaks off.
-    let _ = parsed.statement.visit(&mut finder);
+    let _ = parsed.statement.walk(&mut finder);
     let aliases = match which {
         Named::All => finder.aliases(&parsed.statement, pieces),
         // The expression begins behind SELECT.
@@ -314,7 +315,7 @@ impl Visitor for Finder<'_> {
                         .any(|name| call.name.to_string().eq_ignore_ascii_case(name)) =>
             {
                 let mut columns = Vec::new();
-                let _ = visit_expressions(&call.args, |inner| {
+                let _ = call.args.walk_expressions(|inner| {
                     columns.extend(place(inner));
                     ControlFlow::<()>::Continue(())
                 });

@@ -9,9 +9,10 @@ use crate::{
     planner::{functions, grouped::full_name},
     splice::Edit,
     template::Editor,
+    walk::Walk,
 };
 use shardline_model::predicate::quote_identifier;
-use sqlparser::ast::{Query, Statement, TableFactor, Visit, Visitor};
+use sqlparser::ast::{Query, Statement, TableFactor, Visitor};
 use std::{
     collections::BTreeSet,
     ops::{ControlFlow, Range},
@@ -57,7 +58,7 @@ impl Names {
             && functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
             && !functions::assigns_variables(pieces)
             && facts.instances.iter().all(|instance| !instance.is_hidden)
-            && statement.visit(&mut finder).is_continue();
+            && statement.walk(&mut finder).is_continue();
         let mut names = if copies_queries { finder.found } else { Self::default() };
         let named = facts
             .instances

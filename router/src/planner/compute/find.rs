@@ -9,11 +9,12 @@ use crate::{
     lexer::TokenKind,
     parse::{Pieces, piece_of},
     planner::functions,
+    walk::Walk,
 };
 use shardline_model::catalog::{Table, TableKind};
 use sqlparser::ast::{
     BinaryOperator, Expr, GroupByExpr, Join, JoinConstraint, JoinOperator, Query, Select,
-    SelectItem, SetExpr, Statement, TableFactor, Visit, Visitor,
+    SelectItem, SetExpr, Statement, TableFactor, Visitor,
 };
 use std::{
     collections::BTreeSet,
@@ -153,7 +154,7 @@ impl<'a> Finder<'a> {
             selection.iter().for_each(|condition| finder.look_through(condition, 0));
         }
         // It never breaks off.
-        let _ = statement.visit(&mut finder);
+        let _ = statement.walk(&mut finder);
         if functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
             || facts.called.is_some()
         {
@@ -513,13 +514,13 @@ fn gives_plain_rows(query: &Query) -> bool {
     whole
         && ungrouped
         && select.having.is_none()
-        && select.projection.visit(&mut Aggregates).is_continue()
+        && select.projection.walk(&mut Aggregates).is_continue()
 }
 
 /// Whether EXISTS is false of a subquery whose tables have no rows for it.
 fn says_nothing_without_rows(query: &Query) -> bool {
     let SetExpr::Select(select) = query.body.as_ref() else { return false };
     let grouped = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.is_empty());
-    let aggregates = select.projection.visit(&mut Aggregates).is_break();
+    let aggregates = select.projection.walk(&mut Aggregates).is_break();
     query.with.is_none() && (grouped || (select.having.is_none() && !aggregates))
 }
