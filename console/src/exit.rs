@@ -3,6 +3,7 @@
 //! The last line on standard error and the exit code always agree.
 
 use crate::{config::ConfigError, local::LocalError, ports::PortError};
+use shardline_model::version::NewerFormat;
 use std::{fmt, process::ExitCode};
 
 /// Why a command did not succeed. The numbers are the process' exit codes.
@@ -84,6 +85,12 @@ impl fmt::Display for Failure {
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         Self::new(Reason::Failed, format!("{error:#}"))
+    }
+}
+
+impl From<NewerFormat> for Failure {
+    fn from(error: NewerFormat) -> Self {
+        Self::new(Reason::Precondition, error)
     }
 }
 

@@ -11,6 +11,7 @@
 pub mod certificates;
 pub mod cli;
 pub mod exit;
+pub mod format;
 pub mod moment;
 pub mod ports;
 

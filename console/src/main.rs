@@ -1,7 +1,6 @@
 //! The `shardline` binary.
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use shardline_allocator as _;
 
 fn main() -> std::process::ExitCode {
     shardline_console::cli::main(std::env::args_os().collect())

@@ -47,6 +47,8 @@ pub(crate) enum Command {
     Plant { catalog: Arc<Catalog>, ended: BTreeSet<Incarnation> },
 }
 
+shardline_meta_client::message!(Command);
+
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Outcome {

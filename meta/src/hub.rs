@@ -4,7 +4,7 @@
 
 use parking_lot::Mutex;
 use shardline_meta_client::{
-    frame::{self, FrameError},
+    codec::{CodecError, Encoded, Message},
     rpc::WatchEvent,
 };
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
@@ -17,7 +17,7 @@ const CHANGES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 32 << 20;
 
 /// A change as an encoded [`WatchEvent`].
-pub(crate) type EncodedChange = Arc<[u8]>;
+pub(crate) type EncodedChange = Arc<Encoded>;
 
 /// The newest catalog, the way to it, and a bell.
 pub(crate) struct Hub {
@@ -54,17 +54,17 @@ impl Hub {
         &self,
         catalog: Arc<Catalog>,
         change: &Arc<Change>,
-    ) -> Result<(), FrameError> {
+    ) -> Result<(), CodecError> {
         let epoch = catalog.epoch;
         let event = WatchEvent::Change { epoch, change: change.clone() };
-        let encoded = EncodedChange::from(frame::encode(&event)?);
+        let encoded = Arc::new(event.encode()?);
         let mut ring = self.ring.lock();
         ring.catalog = catalog;
-        ring.bytes += encoded.len();
+        ring.bytes += encoded.bytes.len();
         ring.changes.push_back(encoded);
         while ring.changes.len() > CHANGES_MAX || (ring.bytes > BYTES_MAX && ring.changes.len() > 1)
         {
-            ring.bytes -= ring.changes.pop_front().map_or(0, |dropped| dropped.len());
+            ring.bytes -= ring.changes.pop_front().map_or(0, |dropped| dropped.bytes.len());
         }
         drop(ring);
         self.epoch.send_replace(epoch);

@@ -1,7 +1,7 @@
 //! The ring: what a subscriber at any position gets, and that it is bounded.
 
 use crate::hub::{Hub, Next};
-use shardline_meta_client::{frame, rpc::WatchEvent};
+use shardline_meta_client::{codec::Message, rpc::WatchEvent};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use std::sync::Arc;
 
@@ -14,7 +14,9 @@ fn push(hub: &Hub, catalog: &mut Catalog, name: &str) {
 
 fn change_at(hub: &Hub, have: u64) -> (Epoch, String) {
     let Next::Change(epoch, encoded) = hub.after(Some(Epoch(have))) else { panic!("no change") };
-    let WatchEvent::Change { epoch: inside, change } = frame::decode(&encoded[4..]).unwrap() else {
+    let WatchEvent::Change { epoch: inside, change } =
+        WatchEvent::decode(encoded.version, &encoded.bytes).unwrap()
+    else {
         panic!("no change inside")
     };
     assert_eq!(epoch, inside);

@@ -15,7 +15,10 @@
 
 use crate::state::Lease;
 use shardline_meta_client::rpc::{LeaseInstance, ProxyLoad};
-use shardline_model::id::{Epoch, ProxyId};
+use shardline_model::{
+    id::{Epoch, ProxyId},
+    version::ClusterVersion,
+};
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -50,6 +53,8 @@ pub(crate) struct Said {
     pub(crate) admits_by: Epoch,
     /// What its clients do and feel.
     pub(crate) load: ProxyLoad,
+    /// The newest cluster version that it supports.
+    pub(crate) version: ClusterVersion,
 }
 
 /// The last renewal.
@@ -146,7 +151,12 @@ mod tests {
 
     fn epochs(epoch: u64) -> Said {
         let load = ProxyLoad::default();
-        Said { acknowledged: Epoch(epoch), admits_by: Epoch(epoch), load }
+        Said {
+            acknowledged: Epoch(epoch),
+            admits_by: Epoch(epoch),
+            load,
+            version: ClusterVersion::CURRENT,
+        }
     }
 
     fn board() -> LeaseBoard {

@@ -8,7 +8,8 @@
 //! In reading order: [`config`] and [`node`] (the front door); `command`, `state` and
 //! `incarnations` (what is replicated, and the pure function that applies it); `log_store`, `snapshot_file` and
 //! `machine` (what is on disk); `network` and `server` (one port for nodes and clients);
-//! `service`, `hub`, `lease_board` and `status` (what clients get).
+//! `service`, `hub`, `lease_board` and `status` (what clients get); `upgrade` (when the
+//! cluster version may rise).
 
 mod bootstrap;
 mod command;
@@ -17,22 +18,29 @@ mod hub;
 mod incarnations;
 mod lease_board;
 mod lease_driver;
+mod log_format;
 mod log_store;
 mod machine;
 mod members;
 mod network;
 pub mod node;
+mod peer_pool;
 mod server;
 mod service;
 mod snapshot_file;
 mod state;
 mod status;
+mod upgrade;
 mod watch_stream;
 
 #[cfg(test)]
 mod disk_tests;
 #[cfg(test)]
+mod format_tests;
+#[cfg(test)]
 mod hub_tests;
+#[cfg(test)]
+mod migration_tests;
 #[cfg(test)]
 mod state_tests;
 #[cfg(test)]

@@ -1,19 +1,22 @@
 //! The Raft log and vote in one redb file. A write is acknowledged after its fsync; a
 //! write that fails is reported as it is, upon which Raft stops the node.
 
-use crate::command::MetaRaft;
+use crate::{
+    command::MetaRaft,
+    log_format::{self, LogFormat, VALUES},
+};
 use openraft::{
     Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote,
     storage::{LogFlushed, RaftLogStorage},
 };
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{
+    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, WriteTransaction,
+};
 use serde::{Serialize, de::DeserializeOwned};
+use shardline_meta_client::codec::{self, CodecError, Encoded};
+use shardline_model::version::{ClusterVersion, NewerFormat};
 use std::{fmt::Debug, io, ops::RangeBounds, path::Path, sync::Arc};
 
-/// Entries by index, in postcard.
-const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-/// Single values by name, in postcard.
-const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
@@ -29,6 +32,17 @@ type Result<T, E = StorageError<u64>> = std::result::Result<T, E>;
 /// What goes wrong below: redb, its disk, or bytes that are not what was written.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
+type EntriesTable = ReadOnlyTable<u64, &'static [u8]>;
+
+/// Why the log cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OpenError {
+    #[error(transparent)]
+    Newer(#[from] NewerFormat),
+    #[error(transparent)]
+    Storage(#[from] redb::Error),
+}
+
 /// The log. Clones share the file.
 #[derive(Clone)]
 pub(crate) struct LogStore {
@@ -37,25 +51,39 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     /// Opens or creates the file.
-    pub(crate) fn open(path: &Path) -> std::result::Result<Self, redb::Error> {
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create(path)?;
-        Self::over(database)
+    pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
+        let database = Database::builder().set_cache_size(CACHE_BYTES).create(path);
+        Self::over(database.map_err(redb::Error::from)?)
     }
 
-    /// A log in an opened database.
-    pub(crate) fn over(database: Database) -> std::result::Result<Self, redb::Error> {
-        let write = database.begin_write()?;
-        write.open_table(ENTRIES)?;
-        write.open_table(VALUES)?;
-        write.commit()?;
+    /// A log in an opened database. One of a newer format is refused and left unchanged.
+    pub(crate) fn over(database: Database) -> Result<Self, OpenError> {
+        let write = database.begin_write().map_err(redb::Error::from)?;
+        let format = log_format::raise(&write, ClusterVersion::FIRST)?;
+        NewerFormat::check("the Raft log", format.0.0, ClusterVersion::CURRENT.0)?;
+        write.open_table(format.entries()).map_err(redb::Error::from)?;
+        write.commit().map_err(redb::Error::from)?;
         Ok(Self { database: Arc::new(database) })
+    }
+
+    /// Migrates the file to the format of a cluster version, unless it has that or a later one.
+    pub(crate) fn migrate(&self, version: ClusterVersion) -> Result<(), redb::Error> {
+        let write = self.database.begin_write()?;
+        log_format::raise(&write, version)?;
+        Ok(write.commit()?)
+    }
+
+    fn read_entries(&self) -> Result<(LogFormat, EntriesTable), redb::Error> {
+        let read = self.database.begin_read()?;
+        let format = LogFormat::of(&read.open_table(VALUES)?)?;
+        Ok((format, read.open_table(format.entries())?))
     }
 
     /// Runs one write transaction on a thread that may block. Dropping the future does not
     /// stop it; Raft issues its writes one after the other.
     async fn write<F>(&self, durability: Durability, work: F) -> std::result::Result<(), Failure>
     where
-        F: FnOnce(&redb::WriteTransaction) -> std::result::Result<(), Failure> + Send + 'static,
+        F: FnOnce(&WriteTransaction) -> std::result::Result<(), Failure> + Send + 'static,
     {
         let database = self.database.clone();
         let writing = tokio::task::spawn_blocking(move || {
@@ -96,12 +124,12 @@ impl LogStore {
         range: impl RangeBounds<u64>,
         bytes_max: usize,
     ) -> std::result::Result<Vec<Entry<MetaRaft>>, Failure> {
-        let table = self.database.begin_read()?.open_table(ENTRIES)?;
+        let (format, table) = self.read_entries()?;
         let mut entries = Vec::new();
         let mut bytes_read = 0;
         for item in table.range(range)? {
             let (_, bytes) = item?;
-            entries.push(postcard::from_bytes(bytes.value())?);
+            entries.push(decode(format, bytes.value())?);
             bytes_read += bytes.value().len();
             if bytes_read >= bytes_max {
                 break;
@@ -111,9 +139,9 @@ impl LogStore {
     }
 
     fn last_entry(&self) -> std::result::Result<Option<Entry<MetaRaft>>, Failure> {
-        let table = self.database.begin_read()?.open_table(ENTRIES)?;
+        let (format, table) = self.read_entries()?;
         let last = table.last()?;
-        Ok(last.map(|(_, bytes)| postcard::from_bytes(bytes.value())).transpose()?)
+        last.map(|(_, bytes)| decode(format, bytes.value())).transpose()
     }
 }
 
@@ -184,8 +212,8 @@ impl RaftLogStorage<MetaRaft> for LogStore {
     {
         let encoded = entries
             .into_iter()
-            .map(|entry| Ok((entry.log_id.index, postcard::to_stdvec(&entry)?)))
-            .collect::<std::result::Result<Vec<_>, postcard::Error>>();
+            .map(|entry| Ok((entry.log_id.index, codec::encode(&entry)?)))
+            .collect::<std::result::Result<Vec<_>, CodecError>>();
         let written = match encoded {
             Ok(encoded) => self.write(Durability::Immediate, |write| insert(write, encoded)).await,
             Err(error) => Err(error.into()),
@@ -204,7 +232,9 @@ impl RaftLogStorage<MetaRaft> for LogStore {
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<()> {
         let truncated = self.write(Durability::Immediate, move |write| {
-            write.open_table(ENTRIES)?.retain_in(log_id.index.., |_, _| false)?;
+            write
+                .open_table(format_of(write)?.entries())?
+                .retain_in(log_id.index.., |_, _| false)?;
             Ok(())
         });
         let truncated = truncated.await;
@@ -215,20 +245,31 @@ impl RaftLogStorage<MetaRaft> for LogStore {
         let purged = self.write(Durability::Immediate, move |write| {
             let bytes = postcard::to_stdvec(&log_id)?;
             write.open_table(VALUES)?.insert(PURGED, bytes.as_slice())?;
-            write.open_table(ENTRIES)?.retain_in(..=log_id.index, |_, _| false)?;
+            write
+                .open_table(format_of(write)?.entries())?
+                .retain_in(..=log_id.index, |_, _| false)?;
             Ok(())
         });
         purged.await.map_err(|failure| StorageIOError::write_logs(any(&failure)).into())
     }
 }
 
-fn insert(
-    write: &redb::WriteTransaction,
-    encoded: Vec<(u64, Vec<u8>)>,
-) -> std::result::Result<(), Failure> {
-    let mut table = write.open_table(ENTRIES)?;
-    for (index, bytes) in encoded {
-        table.insert(index, bytes.as_slice())?;
+fn format_of(write: &WriteTransaction) -> Result<LogFormat, redb::Error> {
+    LogFormat::of(&write.open_table(VALUES)?)
+}
+
+fn decode(format: LogFormat, stored: &[u8]) -> Result<Entry<MetaRaft>, Failure> {
+    let (version, bytes) = format.unpack(stored)?;
+    Ok(codec::decode(version, bytes)?)
+}
+
+/// Inserts entries by index. The first entry of a newer version migrates the file.
+fn insert(write: &WriteTransaction, encoded: Vec<(u64, Encoded)>) -> Result<(), Failure> {
+    let newest = encoded.iter().map(|(_, entry)| entry.version).max().unwrap_or_default();
+    let format = log_format::raise(write, newest)?;
+    let mut table = write.open_table(format.entries())?;
+    for (index, entry) in encoded {
+        table.insert(index, format.pack(&entry).as_slice())?;
     }
     Ok(())
 }

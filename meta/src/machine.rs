@@ -13,7 +13,8 @@ use openraft::{
     SnapshotMeta, StorageError, StorageIOError, StoredMembership, storage::RaftStateMachine,
 };
 use parking_lot::Mutex;
-use shardline_meta_client::frame::{self, FrameError};
+use shardline_meta_client::codec::{self, CodecError, Encoded};
+use shardline_model::version::ClusterVersion;
 use std::{
     io::Cursor,
     path::{Path, PathBuf},
@@ -22,6 +23,16 @@ use std::{
 
 type Meta = SnapshotMeta<u64, openraft::BasicNode>;
 type Result<T, E = StorageError<u64>> = std::result::Result<T, E>;
+
+/// Precedes the body's version in a snapshot's id, the only part of Raft's snapshot messages that
+/// is ours. The first release treats ids as opaque, and writes none with this mark.
+const VERSION_MARK: &str = "-v";
+
+/// Returns the version in which the body of a snapshot is encoded.
+fn body_version(meta: &Meta) -> ClusterVersion {
+    let marked = meta.snapshot_id.rsplit_once(VERSION_MARK);
+    marked.and_then(|(_, version)| version.parse().ok()).map(ClusterVersion).unwrap_or_default()
+}
 
 /// Why the stored state cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -36,7 +47,7 @@ pub enum MachineError {
         folder: PathBuf,
         /// What went wrong.
         #[source]
-        source: FrameError,
+        source: CodecError,
     },
 }
 
@@ -67,10 +78,10 @@ impl Machine {
     pub(crate) fn open(folder: &Path) -> Result<Self, MachineError> {
         let at = match snapshot_file::read(folder)? {
             None => At::default(),
-            Some(snapshot_file::Parts { meta, body }) => {
+            Some(snapshot_file::Parts { version, meta, body }) => {
                 let content = |source| MachineError::Content { folder: folder.to_owned(), source };
-                let meta: Meta = frame::decode(&meta).map_err(content)?;
-                let state = frame::decode(&body).map_err(content)?;
+                let meta: Meta = codec::decode(version, &meta).map_err(content)?;
+                let state = codec::decode(version, &body).map_err(content)?;
                 At { state, applied: meta.last_log_id, membership: meta.last_membership }
             }
         };
@@ -128,9 +139,10 @@ impl Machine {
         let failed = |error: AnyError| {
             StorageError::from(StorageIOError::write_snapshot(Some(meta.signature()), error))
         };
-        let encoded = postcard::to_stdvec(meta).map_err(|error| failed(AnyError::new(&error)))?;
+        let encoded = codec::encode(meta).map_err(|error| failed(AnyError::new(&error)))?;
+        let version = body_version(meta);
         let folder = self.shared.folder.clone();
-        let write = move || snapshot_file::write(&folder, &encoded, &body);
+        let write = move || snapshot_file::write(&folder, version, &encoded.bytes, &body);
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(failed(AnyError::new(&error))),
@@ -144,20 +156,20 @@ impl RaftSnapshotBuilder<MetaRaft> for Machine {
         let at = self.shared.at.lock().clone();
         let index = at.applied.map_or(0, |applied| applied.index);
         let term = at.applied.map_or(0, |applied| applied.leader_id.term);
-        let meta = Meta {
-            last_log_id: at.applied,
-            last_membership: at.membership,
-            snapshot_id: format!("{term}-{index}"),
-        };
-        let failed = |error: AnyError| {
-            StorageError::from(StorageIOError::write_snapshot(Some(meta.signature()), error))
-        };
-        let encode = move || postcard::to_stdvec(&at.state);
-        let body = match tokio::task::spawn_blocking(encode).await {
-            Ok(Ok(body)) => Arc::new(body),
+        let failed =
+            |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
+        let encode = move || codec::encode(&at.state);
+        let Encoded { version, bytes } = match tokio::task::spawn_blocking(encode).await {
+            Ok(Ok(encoded)) => encoded,
             Ok(Err(error)) => return Err(failed(AnyError::new(&error))),
             Err(error) => return Err(failed(AnyError::new(&error))),
         };
+        let meta = Meta {
+            last_log_id: at.applied,
+            last_membership: at.membership,
+            snapshot_id: format!("{term}-{index}{VERSION_MARK}{version}"),
+        };
+        let body = Arc::new(bytes);
         let file = self.shared.file.lock().await;
         self.save(&meta, body.clone()).await?;
         drop(file);
@@ -202,7 +214,7 @@ impl RaftStateMachine<MetaRaft> for Machine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<()> {
         let body = Arc::new(snapshot.into_inner());
-        let state = frame::decode::<State>(&body).map_err(|error| {
+        let state = codec::decode::<State>(body_version(meta), &body).map_err(|error| {
             StorageError::from(StorageIOError::read_snapshot(
                 Some(meta.signature()),
                 AnyError::new(&error),
@@ -227,10 +239,10 @@ impl RaftStateMachine<MetaRaft> for Machine {
         let stored = read
             .map_err(|error| failed(AnyError::new(&error)))?
             .map_err(|error| failed(AnyError::new(&error)))?;
-        let Some(snapshot_file::Parts { meta, body }) = stored else {
+        let Some(snapshot_file::Parts { version, meta, body }) = stored else {
             return Ok(None);
         };
-        let meta = frame::decode(&meta).map_err(|error| failed(AnyError::new(&error)))?;
+        let meta = codec::decode(version, &meta).map_err(|error| failed(AnyError::new(&error)))?;
         Ok(Some(Snapshot { meta, snapshot: Box::new(Cursor::new(body)) }))
     }
 }

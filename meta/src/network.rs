@@ -1,7 +1,7 @@
 //! Raft's messages between nodes: one question and one answer at a time on a connection.
 //! A connection whose answer was not awaited to its end is dropped, never reused.
 
-use crate::command::MetaRaft;
+use crate::{command::MetaRaft, peer_pool::PeerPool};
 use openraft::{
     BasicNode, RaftNetwork, RaftNetworkFactory,
     error::{
@@ -17,11 +17,11 @@ use openraft::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use shardline_meta_client::{
+    codec::{Encoded, Message},
     frame::{self, FrameError},
-    transport::{self, Channel, Frames, TransportError},
+    transport::{Frames, TransportError},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio_rustls::TlsConnector;
 
 /// The wait before an unreachable node is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,10 +42,19 @@ pub(crate) enum Answer {
     Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
 }
 
+shardline_meta_client::message!(Question, Answer);
+
+/// Encodes a request that must fit a frame.
+fn encode(question: &Question) -> Result<Encoded, FrameError> {
+    let encoded = question.encode()?;
+    frame::check_length(&encoded)?;
+    Ok(encoded)
+}
+
 /// Makes the ways to the other nodes.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) tls: Option<TlsConnector>,
+    pub(crate) pool: PeerPool,
     /// Nodes that gave no answer last: only a change is worth a line in the log.
     pub(crate) silent: Arc<Mutex<BTreeSet<u64>>>,
 }
@@ -57,8 +66,7 @@ impl RaftNetworkFactory<MetaRaft> for Network {
         Peer {
             target,
             address: node.addr.clone(),
-            tls: self.tls.clone(),
-            frames: None,
+            pool: self.pool.clone(),
             silent: self.silent.clone(),
         }
     }
@@ -68,8 +76,7 @@ impl RaftNetworkFactory<MetaRaft> for Network {
 pub(crate) struct Peer {
     target: u64,
     address: String,
-    tls: Option<TlsConnector>,
-    frames: Option<Frames>,
+    pool: PeerPool,
     silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -95,7 +102,10 @@ enum AskError {
 impl AskError {
     fn into_rpc<E: std::error::Error>(self) -> RPCError<u64, BasicNode, E> {
         match self {
-            Self::Connect(_) => Unreachable::new(&self).into(),
+            // Raft pauses before it tries such a node again.
+            Self::Connect(_) | Self::Exchange { source: FrameError::PeerTooOld { .. }, .. } => {
+                Unreachable::new(&self).into()
+            }
             Self::Exchange { .. }
             | Self::Closed { .. }
             | Self::Timeout { .. }
@@ -105,8 +115,12 @@ impl AskError {
 }
 
 impl Peer {
-    async fn ask(&mut self, encoded: &[u8], limit: Duration) -> Result<Answer, AskError> {
-        let asked = self.exchange(encoded, limit).await;
+    async fn ask(&self, encoded: &Encoded, limit: Duration) -> Result<Answer, AskError> {
+        let asked =
+            tokio::time::timeout(limit, self.exchange(encoded)).await.unwrap_or_else(|_| {
+                let limit_ms = limit.as_millis() as u64;
+                Err(AskError::Timeout { address: self.address.clone(), limit_ms })
+            });
         let (node, mut silent) = (self.target, self.silent.lock());
         match &asked {
             Err(error) if silent.insert(node) => {
@@ -119,31 +133,24 @@ impl Peer {
         asked
     }
 
-    async fn exchange(&mut self, encoded: &[u8], limit: Duration) -> Result<Answer, AskError> {
-        let address = || self.address.clone();
-        let mut frames = match self.frames.take() {
-            Some(frames) => frames,
-            None => {
-                let tls = self.tls.as_ref();
-                transport::connect(&self.address, tls, Channel::Raft, limit).await?
-            }
-        };
-        let exchange = async {
-            frames.send_encoded(encoded).await?;
-            frames.receive::<Answer>().await
-        };
-        match tokio::time::timeout(limit, exchange).await {
-            Ok(Ok(Some(answer))) => {
-                self.frames = Some(frames);
-                Ok(answer)
-            }
-            Ok(Ok(None)) => Err(AskError::Closed { address: address() }),
-            Ok(Err(source)) => Err(AskError::Exchange { address: address(), source }),
-            Err(_) => {
-                let limit_ms = limit.as_millis() as u64;
-                Err(AskError::Timeout { address: address(), limit_ms })
-            }
+    async fn exchange(&self, encoded: &Encoded) -> Result<Answer, AskError> {
+        // An idle connection may have died unnoticed. Raft's requests are safe to repeat.
+        if let Some(frames) = self.pool.take(&self.address)
+            && let Ok(answer) = self.exchange_on(frames, encoded).await
+        {
+            return Ok(answer);
         }
+        self.exchange_on(self.pool.connect(&self.address).await?, encoded).await
+    }
+
+    async fn exchange_on(&self, mut frames: Frames, encoded: &Encoded) -> Result<Answer, AskError> {
+        let address = || self.address.clone();
+        let failed = |source| AskError::Exchange { address: address(), source };
+        frames.send_encoded(encoded).await.map_err(failed)?;
+        let answer = frames.receive::<Answer>().await.map_err(failed)?;
+        let answer = answer.ok_or_else(|| AskError::Closed { address: address() })?;
+        self.pool.put(&self.address, frames);
+        Ok(answer)
     }
 
     fn mismatch<E: std::error::Error>(&self) -> RPCError<u64, BasicNode, E> {
@@ -162,7 +169,7 @@ impl RaftNetwork<MetaRaft> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
         let entries = rpc.entries.len() as u64;
-        let encoded = match frame::encode(&Question::Append(rpc)) {
+        let encoded = match encode(&Question::Append(rpc)) {
             Ok(encoded) => encoded,
             Err(FrameError::TooLong { .. }) if entries > 1 => {
                 return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
@@ -184,7 +191,7 @@ impl RaftNetwork<MetaRaft> for Peer {
         RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>,
     > {
         let encoded =
-            frame::encode(&Question::Snapshot(rpc)).map_err(|error| NetworkError::new(&error))?;
+            encode(&Question::Snapshot(rpc)).map_err(|error| NetworkError::new(&error))?;
         match self.ask(&encoded, option.hard_ttl()).await.map_err(AskError::into_rpc)? {
             Answer::Snapshot(answer) => answer.map_err(|error| self.remote(error)),
             Answer::Append(_) | Answer::Vote(_) => Err(self.mismatch()),
@@ -196,8 +203,7 @@ impl RaftNetwork<MetaRaft> for Peer {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let encoded =
-            frame::encode(&Question::Vote(rpc)).map_err(|error| NetworkError::new(&error))?;
+        let encoded = encode(&Question::Vote(rpc)).map_err(|error| NetworkError::new(&error))?;
         match self.ask(&encoded, option.hard_ttl()).await.map_err(AskError::into_rpc)? {
             Answer::Vote(answer) => answer.map_err(|error| self.remote(error)),
             Answer::Append(_) | Answer::Snapshot(_) => Err(self.mismatch()),

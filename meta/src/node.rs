@@ -6,16 +6,19 @@ use crate::{
     config::{Config, ConfigError},
     lease_board::LeaseBoard,
     lease_driver,
-    log_store::LogStore,
+    log_store::{LogStore, OpenError},
     machine::{Machine, MachineError},
     network::Network,
+    peer_pool::PeerPool,
     server::Server,
     service::{Context, SNAPSHOTS_AT_ONCE},
 };
+use futures_util::future::BoxFuture;
 use openraft::Raft;
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::TlsError;
+use shardline_model::version::NewerFormat;
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -50,6 +53,9 @@ pub enum BuildError {
         #[source]
         source: Box<redb::Error>,
     },
+    /// A later release wrote the log.
+    #[error(transparent)]
+    Newer(NewerFormat),
     /// The snapshot cannot be used.
     #[error("cannot load the metadata snapshot")]
     Snapshot(#[from] MachineError),
@@ -108,22 +114,35 @@ pub struct MetaNode {
     context: Arc<Context>,
     listener: TcpListener,
     acceptor: Option<TlsAcceptor>,
-    connector: Option<TlsConnector>,
 }
 
 impl Config {
     /// Opens the data folder, resumes from what is there, and takes the port. Raft starts
     /// to work at once; [`MetaNode::run`] lets it be heard.
-    pub async fn build(self) -> Result<MetaNode, BuildError> {
+    pub fn build(self) -> BoxFuture<'static, Result<MetaNode, BuildError>> {
+        // Boxed, so that Raft is compiled once, here, and not again in each caller.
+        Box::pin(self.open())
+    }
+
+    async fn open(self) -> Result<MetaNode, BuildError> {
         self.check()?;
         let acceptor = self.tls.as_ref().map(|files| files.acceptor()).transpose()?;
         let connector = self.tls.as_ref().map(|files| files.connector()).transpose()?;
         let folder = self.data_dir.clone();
         std::fs::create_dir_all(&folder)
             .map_err(|source| BuildError::Folder { folder: folder.clone(), source })?;
-        let log = LogStore::open(&folder.join("log.redb"))
-            .map_err(|source| BuildError::Log { folder, source: Box::new(source) })?;
+        let unusable =
+            |source| BuildError::Log { folder: folder.clone(), source: Box::new(source) };
+        let log = LogStore::open(&folder.join("log.redb")).map_err(|error| match error {
+            OpenError::Storage(source) => unusable(source),
+            OpenError::Newer(newer) => {
+                let what = format!("{} in {}", newer.what, folder.display());
+                BuildError::Newer(NewerFormat { what, ..newer })
+            }
+        })?;
         let machine = Machine::open(&self.data_dir)?;
+        // A node that caught up by a snapshot never appended the entry that raised the version.
+        log.migrate(machine.with_state(|state| state.catalog.version)).map_err(unusable)?;
         let listen = self.listen;
         let listener = TcpListener::bind(listen)
             .await
@@ -139,7 +158,7 @@ impl Config {
         acceptor: Option<TlsAcceptor>,
         connector: Option<TlsConnector>,
     ) -> Result<MetaNode, BuildError> {
-        let network = Network { tls: connector.clone(), silent: Arc::default() };
+        let network = Network { pool: PeerPool::new(connector.clone()), silent: Arc::default() };
         let memory = Memory::open(&self.data_dir);
         let mut settings = self.timing.raft();
         settings.enable_elect = !memory.is_lost();
@@ -157,8 +176,9 @@ impl Config {
             quorum_silence: Duration::from_millis(self.timing.election_timeout_max_ms * 2),
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
             memory,
+            connector,
         });
-        Ok(MetaNode { config: self, context, listener, acceptor, connector })
+        Ok(MetaNode { config: self, context, listener, acceptor })
     }
 }
 
@@ -169,8 +189,12 @@ impl MetaNode {
     }
 
     /// Serves until told to stop (Ok) or until it cannot go on.
-    pub async fn run(self, shutdown: Shutdown) -> Result<(), NodeError> {
-        let Self { config, context, listener, acceptor, connector } = self;
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, Result<(), NodeError>> {
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> Result<(), NodeError> {
+        let Self { config, context, listener, acceptor } = self;
         let node_id = config.node_id;
         if !context.raft.is_initialized().await.unwrap_or(true) {
             context.memory.lose().map_err(|error| NodeError::Initialise {
@@ -186,7 +210,7 @@ impl MetaNode {
         tracing::info!(node_id, "metadata node started");
 
         let beginning = async {
-            match bootstrap::begin(&context, &config, connector.as_ref()).await {
+            match bootstrap::begin(&context, &config, context.connector.as_ref()).await {
                 Ok(()) => std::future::pending().await,
                 Err(reason) => NodeError::Initialise { node_id, reason },
             }

@@ -3,6 +3,7 @@
 use crate::{network, service::Context};
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::{
+    codec::Message,
     frame::FrameError,
     rpc::{Request, Response},
     transport::{self, Channel, Frames},
@@ -65,7 +66,8 @@ async fn serve(
     context: Arc<Context>,
     _permit: OwnedSemaphorePermit,
 ) {
-    let (channel, frames) = match transport::accept(tcp, tls.as_ref(), ACCEPT_LIMIT).await {
+    let accepting = transport::accept(tcp, tls.as_ref(), context.cluster_version(), ACCEPT_LIMIT);
+    let (channel, frames) = match accepting.await {
         Ok(accepted) => accepted,
         Err(error) => {
             tracing::debug!(%error, "connection turned away");
@@ -83,13 +85,15 @@ async fn serve(
 
 async fn serve_client(mut frames: Frames, context: &Context) -> Result<(), FrameError> {
     while let Ok(received) = tokio::time::timeout(IDLE_LIMIT, frames.receive::<Request>()).await {
+        if let Some(reason) = outdated_peer(&frames, context) {
+            // The one response whose text every release shows, and after which it tries again.
+            return write(&mut frames, &Response::Unavailable { reason }).await;
+        }
         let response = match received {
             Ok(None) => return Ok(()),
             Ok(Some(Request::Watch { from })) => return context.stream(frames, from).await,
-            Ok(Some(request)) => context.answer(request).await,
-            Err(error @ (FrameError::Body(_) | FrameError::Trailing { .. })) => {
-                Response::Refused { reason: error.to_string() }
-            }
+            Ok(Some(request)) => context.answer(request, frames.peer_version()).await,
+            Err(error @ FrameError::Body(_)) => Response::Refused { reason: error.to_string() },
             Err(error) => return Err(error),
         };
         write(&mut frames, &response).await?;
@@ -100,6 +104,9 @@ async fn serve_client(mut frames: Frames, context: &Context) -> Result<(), Frame
 async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameError> {
     while let Ok(received) = tokio::time::timeout(IDLE_LIMIT, frames.receive()).await {
         let Some(question) = received? else { return Ok(()) };
+        if outdated_peer(&frames, context).is_some() {
+            return Ok(());
+        }
         if matches!(question, network::Question::Vote(_)) && context.memory.is_lost() {
             return Ok(());
         }
@@ -109,7 +116,19 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
     Ok(())
 }
 
-async fn write<T: serde::Serialize>(frames: &mut Frames, message: &T) -> Result<(), FrameError> {
+/// Returns and logs why a peer is refused, if its build is older than the cluster version.
+fn outdated_peer(frames: &Frames, context: &Context) -> Option<String> {
+    let (supported, cluster) = (frames.peer_version(), context.cluster_version());
+    (supported < cluster).then(|| {
+        tracing::warn!(%supported, %cluster, "refused a process that is older than the cluster version");
+        format!(
+            "the cluster is at version {cluster}, but this process supports only version \
+             {supported}; upgrade it"
+        )
+    })
+}
+
+async fn write<T: Message>(frames: &mut Frames, message: &T) -> Result<(), FrameError> {
     let written = tokio::time::timeout(WRITE_LIMIT, frames.send(message)).await;
     written.unwrap_or(Err(FrameError::Cut))
 }

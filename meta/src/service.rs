@@ -14,12 +14,14 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use shardline_meta_client::{
+    codec::Message,
     frame::CHANGE_BYTES_MAX,
     rpc::{LeaseInstance, LeaseRefusal, Request, Response},
 };
-use shardline_model::id::ProxyId;
+use shardline_model::{id::ProxyId, version::ClusterVersion};
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsConnector;
 
 /// For committing a command or confirming the leadership; clients ask again after it.
 pub(crate) const RAFT_LIMIT: Duration = Duration::from_secs(2);
@@ -41,15 +43,16 @@ pub(crate) struct Context {
     pub(crate) quorum_silence: Duration,
     pub(crate) snapshots: Semaphore,
     pub(crate) memory: Memory,
+    /// TLS towards the other nodes.
+    pub(crate) connector: Option<TlsConnector>,
 }
 
 impl Context {
-    /// Answers anything but a watch.
-    pub(crate) async fn answer(&self, request: Request) -> Response {
+    /// Answers anything but a watch. `version` is the newest that the client supports.
+    pub(crate) async fn answer(&self, request: Request, version: ClusterVersion) -> Response {
         match request {
             Request::Propose { request, base, change } => {
-                let bytes = postcard::experimental::serialized_size(&*change);
-                match bytes {
+                match change.encode().map(|encoded| encoded.bytes.len()) {
                     Ok(bytes) if bytes <= CHANGE_BYTES_MAX => {
                         self.commit(Command::Change { request, base, change }).await
                     }
@@ -71,7 +74,7 @@ impl Context {
                 self.commit(Command::ReleaseLease { proxy, instance }).await
             }
             Request::RenewLease { proxy, instance, acknowledged, admits_by, load } => {
-                self.renew(proxy, instance, Said { acknowledged, admits_by, load }).await
+                self.renew(proxy, instance, Said { acknowledged, admits_by, load, version }).await
             }
             Request::ClusterStatus => {
                 let confirming = tokio::time::timeout(STATUS_LIMIT, self.confirm_leadership());
@@ -96,6 +99,9 @@ impl Context {
     }
 
     async fn commit(&self, command: Command) -> Response {
+        if let Err(response) = self.check_version(&command).await {
+            return response;
+        }
         let committing = tokio::time::timeout(RAFT_LIMIT, self.raft.client_write(command));
         match committing.await {
             Ok(Ok(written)) => self.response_to(written.data),

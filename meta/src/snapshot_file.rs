@@ -1,6 +1,7 @@
 //! The one snapshot on disk: written beside the old one, synced, then renamed over it, so
 //! that a crash leaves the old or the new one whole. A checksum tells a damaged file.
 
+use shardline_model::version::{ClusterVersion, NewerFormat};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -8,8 +9,10 @@ use std::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Name and version of the format.
-const MAGIC: [u8; 8] = *b"SLSNAP\0\x07";
+/// The first bytes, before one byte with the format version.
+const MAGIC: [u8; 7] = *b"SLSNAP\0";
+/// The format version is the cluster version plus this: the first release wrote format 7.
+const FORMAT_OFFSET: u32 = 6;
 const FILE: &str = "snapshot";
 const FRESH_FILE: &str = "snapshot.new";
 
@@ -27,6 +30,9 @@ pub enum SnapshotFileError {
         #[source]
         source: io::Error,
     },
+    /// A later release wrote it.
+    #[error(transparent)]
+    Newer(#[from] NewerFormat),
     /// The file is not what was written.
     #[error("the snapshot {} is damaged: {reason}", path.display())]
     Damaged {
@@ -38,7 +44,12 @@ pub enum SnapshotFileError {
 }
 
 /// Replaces the snapshot in `folder`; durable when it returns.
-pub(crate) fn write(folder: &Path, meta: &[u8], body: &[u8]) -> Result<(), SnapshotFileError> {
+pub(crate) fn write(
+    folder: &Path,
+    version: ClusterVersion,
+    meta: &[u8],
+    body: &[u8],
+) -> Result<(), SnapshotFileError> {
     let (fresh, path) = (folder.join(FRESH_FILE), folder.join(FILE));
     let failed =
         |operation| move |source| SnapshotFileError::Io { operation, path: fresh.clone(), source };
@@ -46,6 +57,7 @@ pub(crate) fn write(folder: &Path, meta: &[u8], body: &[u8]) -> Result<(), Snaps
     let write_fresh = || {
         let mut file = File::create(&fresh)?;
         file.write_all(&MAGIC)?;
+        file.write_all(&[u8::try_from(version.0 + FORMAT_OFFSET).map_err(io::Error::other)?])?;
         for part in [meta, body] {
             file.write_all(&(part.len() as u64).to_le_bytes())?;
             file.write_all(&xxh3_64(part).to_le_bytes())?;
@@ -61,6 +73,8 @@ pub(crate) fn write(folder: &Path, meta: &[u8], body: &[u8]) -> Result<(), Snaps
 /// What a snapshot file holds.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parts {
+    /// The version in which both parts are encoded.
+    pub(crate) version: ClusterVersion,
     /// Raft's description of the body.
     pub(crate) meta: Vec<u8>,
     /// The state.
@@ -76,13 +90,18 @@ pub(crate) fn read(folder: &Path) -> Result<Option<Parts>, SnapshotFileError> {
         Err(source) => return Err(SnapshotFileError::Io { operation: "read", path, source }),
     };
     let damaged = |reason| SnapshotFileError::Damaged { path: path.clone(), reason };
-    let rest = bytes.strip_prefix(&MAGIC).ok_or_else(|| damaged("unknown first bytes"))?;
+    let marked = bytes.strip_prefix(&MAGIC).and_then(<[u8]>::split_first);
+    let marked = marked.filter(|(format, _)| u32::from(**format) > FORMAT_OFFSET);
+    let (&format, rest) = marked.ok_or_else(|| damaged("unknown first bytes"))?;
+    let (format, supported) = (u32::from(format), ClusterVersion::CURRENT.0 + FORMAT_OFFSET);
+    NewerFormat::check(format_args!("the snapshot {}", path.display()), format, supported)?;
+    let version = ClusterVersion(format - FORMAT_OFFSET);
     let (meta, rest) = take_part(rest).map_err(damaged)?;
     let (body, rest) = take_part(rest).map_err(damaged)?;
     if !rest.is_empty() {
         return Err(damaged("bytes after its end"));
     }
-    Ok(Some(Parts { meta: meta.to_vec(), body: body.to_vec() }))
+    Ok(Some(Parts { version, meta: meta.to_vec(), body: body.to_vec() }))
 }
 
 fn take_part(bytes: &[u8]) -> Result<(&[u8], &[u8]), &'static str> {
@@ -107,12 +126,12 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_replaced_whole_and_damage_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
+        let (folder, version) = (tempfile::tempdir().unwrap(), ClusterVersion::CURRENT);
         assert!(read(folder.path()).unwrap().is_none());
-        write(folder.path(), b"meta", b"old body").unwrap();
-        write(folder.path(), b"meta2", b"body").unwrap();
+        write(folder.path(), version, b"meta", b"old body").unwrap();
+        write(folder.path(), version, b"meta2", b"body").unwrap();
         let whole = read(folder.path()).unwrap();
-        assert_eq!(whole, Some(Parts { meta: b"meta2".to_vec(), body: b"body".to_vec() }));
+        assert_eq!(whole, Some(Parts { version, meta: b"meta2".to_vec(), body: b"body".to_vec() }));
         let path = folder.path().join(FILE);
         let bytes = fs::read(&path).unwrap();
         for at in 0..bytes.len() {

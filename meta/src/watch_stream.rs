@@ -4,6 +4,7 @@
 use crate::{hub::Next, service::Context};
 use openraft::ServerState;
 use shardline_meta_client::{
+    codec::{Encoded, Message},
     frame::{FrameError, SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES},
     rpc::{Response, WatchEvent},
     transport::Frames,
@@ -65,7 +66,7 @@ impl Context {
     ) -> Result<(), FrameError> {
         // The semaphore is never closed. The permit covers the encoded copy in memory.
         let _permit = self.snapshots.acquire().await;
-        let encoded = postcard::to_stdvec(catalog).map_err(FrameError::Body)?;
+        let Encoded { version, bytes: encoded } = catalog.encode()?;
         if encoded.len() as u64 > SNAPSHOT_BYTES_MAX {
             tracing::error!(bytes = encoded.len(), "the catalog is too large to be sent");
             return Err(FrameError::TooLong { bytes: encoded.len() });
@@ -73,7 +74,7 @@ impl Context {
         let mut remaining_bytes = encoded.len() as u64;
         for part in encoded.chunks(SNAPSHOT_PART_BYTES) {
             remaining_bytes -= part.len() as u64;
-            let event = WatchEvent::Snapshot { part: part.to_vec(), remaining_bytes };
+            let event = WatchEvent::Snapshot { part: part.to_vec(), remaining_bytes, version };
             send(frames, &event).await?;
         }
         Ok(())

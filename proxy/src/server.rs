@@ -20,6 +20,7 @@ use crate::{
 };
 use arc_swap::ArcSwapOption;
 use clients::{Accepted, admit};
+use futures_util::future::BoxFuture;
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
 use shardline_model::id::Epoch;
@@ -107,7 +108,11 @@ impl ProxyConfig {
     ///
     /// # Errors
     /// See [`ProxyError`].
-    pub async fn build(self, meta: Arc<MetaClient>) -> Result<Proxy, ProxyError> {
+    pub fn build(self, meta: Arc<MetaClient>) -> BoxFuture<'static, Result<Proxy, ProxyError>> {
+        Box::pin(self.assemble(meta))
+    }
+
+    async fn assemble(self, meta: Arc<MetaClient>) -> Result<Proxy, ProxyError> {
         let listening = |address: String| move |source| ProxyError::Listen { address, source };
         let tcp =
             TcpListener::bind(self.listen).await.map_err(listening(self.listen.to_string()))?;
@@ -264,7 +269,13 @@ impl Proxy {
     ///
     /// # Errors
     /// None at present: what goes wrong concerns one session, or ends the process's tasks.
-    pub async fn run(self, shutdown: Shutdown) -> Result<(), ProxyError> {
+    pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ProxyError>> {
+        // The body of an async fn is compiled in the crate that polls it. Boxed, the proxy's tasks
+        // get this crate's optimization level, not that of the binary.
+        Box::pin(self.serve(shutdown))
+    }
+
+    async fn serve(self, shutdown: Shutdown) -> Result<(), ProxyError> {
         let Proxy { shared, tcp, unix, address, workers } = self;
         // The pools outlive the sessions, which still need them while they are drained.
         let background = Tasks::new("proxy", &Shutdown::new());

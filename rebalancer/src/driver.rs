@@ -12,6 +12,7 @@ mod together;
 mod transfer;
 
 use crate::{Endpoint, Pace, PaceStatus, Progress, Settings, workflow::Step};
+use futures_util::future::BoxFuture;
 use job::JobRun;
 use parking_lot::Mutex;
 pub use rows::names_on_targets;
@@ -133,7 +134,12 @@ impl Driver {
     }
 
     /// Looks for jobs and drives them until it is told to stop.
-    pub async fn run(self: Arc<Self>, stop: Shutdown) {
+    pub fn run(self: Arc<Self>, stop: Shutdown) -> BoxFuture<'static, ()> {
+        // Boxed, so that copying rows is compiled with this crate's optimization level.
+        Box::pin(self.drive_jobs(stop))
+    }
+
+    async fn drive_jobs(self: Arc<Self>, stop: Shutdown) {
         let mut running: JoinSet<JobId> = JoinSet::new();
         let mut mine = HashSet::new();
         let mut epochs = self.meta.subscribe();

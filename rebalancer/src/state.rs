@@ -317,4 +317,10 @@ mod tests {
         assert_eq!(key_of(&key.join("\n")), key);
         assert!(key_of("").is_empty());
     }
+
+    #[test]
+    fn the_tables_do_not_change_without_a_new_version() {
+        let layout = super::SETUP.join("\n") + "\n";
+        shardline_formats::layout::check("move-tables", super::VERSION, &layout);
+    }
 }

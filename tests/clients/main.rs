@@ -117,11 +117,11 @@ async fn run_program(program: &Path, arguments: &[&str], target: &Target) -> Res
 
 /// The sources of a client, and what `make test-clients` has built.
 fn source(path: &str) -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(path).display().to_string()
+    shardline_tests::checkout().join("tests/clients").join(path).display().to_string()
 }
 
 fn built(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/clients").join(path)
+    shardline_tests::checkout().join("target/clients").join(path)
 }
 
 #[tokio::test(flavor = "multi_thread")]

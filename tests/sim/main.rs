@@ -4,7 +4,7 @@
 //! invariants are in `invariants/`, one file each; `seeds.rs` says how to repeat a failure.
 
 mod engine;
-mod random;
+use shardline_tests::splitmix as random;
 
 mod oracle;
 mod packet;

@@ -4,26 +4,38 @@
 //! and `shardline proxy` processes over such servers) or an [`UpCluster`] (one
 //! `shardline up`). Everything runs in temporary folders on ports that no other test has,
 //! and ends with the value, or with the test process, however that ends. Waits are bounded
-//! and on states. Logs of a test that fails are kept and named.
+//! and on states. Logs are kept in `target/test-logs`. SQL-level tests share a cluster and take a
+//! [`Database`] each.
 
 pub mod folder;
 pub mod port;
 pub mod process;
+pub mod timing;
 pub mod wait;
 
 pub mod cluster;
+pub mod database;
 pub mod server;
 pub mod up;
 
 pub mod load;
 pub mod random;
 pub mod relay;
+pub mod released;
 pub mod rows;
+pub mod splitmix;
 pub mod sql;
 pub mod tpch;
 pub mod witness;
 
 pub use cluster::{Cluster, ClusterConfig};
+pub use database::Database;
 pub use relay::Relay;
 pub use server::Server;
 pub use up::UpCluster;
+
+/// Returns the root directory of the checkout that the tests were built from.
+pub fn checkout() -> &'static std::path::Path {
+    let package = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.parent().unwrap_or(package)
+}

@@ -11,7 +11,10 @@ use std::{
 };
 
 const FIRST: u16 = 15_000;
-const COUNT: u16 = 12_000;
+const COUNT: u16 = 8_000;
+/// Ports in a block: enough for the metadata nodes and servers of one `shardline up`.
+pub const BLOCK: u16 = 32;
+const BLOCKS: u16 = 128;
 
 /// Where the next search begins; only spreads the searches of one process.
 static NEXT: AtomicU16 = AtomicU16::new(0);
@@ -26,12 +29,23 @@ pub struct Port {
 impl Port {
     /// Takes a free port.
     pub fn take() -> Result<Self> {
+        Self::take_run(FIRST, COUNT, 1)
+    }
+
+    /// Takes [`BLOCK`] consecutive free ports; [`Port::number`] is the first.
+    pub fn take_block() -> Result<Self> {
+        Self::take_run(FIRST + COUNT, BLOCKS, BLOCK)
+    }
+
+    /// Takes one of `runs` runs of `length` ports that begin at `first`.
+    fn take_run(first: u16, runs: u16, length: u16) -> Result<Self> {
         let folder = folder();
         fs::create_dir_all(&folder).context("making the folder of port locks")?;
         let start = (std::process::id() as u16).wrapping_mul(97);
-        for _ in 0..COUNT {
+        let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+        for _ in 0..runs {
             let step = NEXT.fetch_add(1, Ordering::Relaxed);
-            let number = FIRST + start.wrapping_add(step) % COUNT;
+            let number = first + start.wrapping_add(step) % runs * length;
             let path = folder.join(number.to_string());
             let lock = OpenOptions::new()
                 .create(true)
@@ -40,14 +54,14 @@ impl Port {
                 .open(&path)
                 .with_context(|| format!("opening {}", path.display()))?;
             match lock.try_lock() {
-                Ok(()) if TcpListener::bind(("127.0.0.1", number)).is_ok() => {
+                Ok(()) if (number..number + length).all(is_free) => {
                     return Ok(Self { number, _lock: lock });
                 }
                 Ok(()) | Err(TryLockError::WouldBlock) => {}
                 Err(TryLockError::Error(error)) => return Err(error).context("locking a port"),
             }
         }
-        bail!("no free port in {FIRST}..{}", FIRST + COUNT)
+        bail!("no free port in {first}..{}", first + runs * length)
     }
 
     /// Its number.
@@ -58,7 +72,8 @@ impl Port {
 
 fn folder() -> PathBuf {
     let user = rustix::process::geteuid().as_raw();
-    std::env::temp_dir().join(format!("shardline-test-ports-{user}"))
+    // Not under TMPDIR: runs that have different ones share the ports all the same.
+    PathBuf::from("/tmp").join(format!("shardline-test-ports-{user}"))
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use std::{
 };
 use tokio::process::Child;
 
-/// The `shardline` binary that belongs to this build: `target/PROFILE/shardline`.
+/// The `shardline` binary that belongs to this build: `target/PROFILE/shardline`. The suites are
+/// targets of its package, so cargo has just rebuilt it.
 pub fn shardline() -> Result<PathBuf> {
     let this = std::env::current_exe().context("finding this test's own path")?;
     let folders = this.ancestors().skip(1).take(2);

@@ -46,21 +46,26 @@ pub fn is_mysql() -> bool {
     *IS_MYSQL.get_or_init(|| programs().is_ok_and(|programs| !programs.is_mariadb()))
 }
 
-/// The programs of a MySQL LTS server: what `SHARDLINE_MYSQLD` names, or what is installed in
-/// `~/.cache/shardline/mysql-8.4`. `None`, said aloud, where there is none.
-pub fn mysql_programs() -> Result<Option<Programs>> {
+/// Finds MySQL 8.4: the server that `SHARDLINE_MYSQLD` names, or the one that
+/// `.ci/dependencies mysql` installs. A test that calls this has `mysql` in its name.
+///
+/// # Errors
+/// MySQL is not installed.
+pub fn mysql_programs() -> Result<Programs> {
     let named = std::env::var_os("SHARDLINE_MYSQLD").map(PathBuf::from);
     let usual = || {
         let home = PathBuf::from(std::env::var_os("HOME")?);
         Some(home.join(".cache/shardline/mysql-8.4/bin/mysqld")).filter(|path| path.is_file())
     };
-    let Some(server) = named.or_else(usual) else {
-        eprintln!(
-            "NOT TESTED on MySQL: no server in SHARDLINE_MYSQLD or ~/.cache/shardline/mysql-8.4"
-        );
-        return Ok(None);
-    };
-    Ok(Some(Programs::find(Some(&server), &[])?))
+    let server = named.or_else(usual).context(
+        "this test needs MySQL: run `.ci/dependencies mysql`, or set SHARDLINE_MYSQLD to a mysqld",
+    )?;
+    Ok(Programs::find(Some(&server), &[])?)
+}
+
+/// Returns the path of one of MySQL's client programs, such as `mysqldump`.
+pub fn mysql_tool(name: &str) -> Result<PathBuf> {
+    Ok(mysql_programs()?.server.with_file_name(name))
 }
 
 /// The data folder that all servers are copied from, made once for a machine and version.

@@ -30,6 +30,8 @@ pub struct UpCluster {
     folder: Folder,
     sql: Port,
     console: Port,
+    /// Reserved for its metadata nodes and servers, even while it is down.
+    _internal: Port,
     /// Variables of its process.
     variables: Vec<(OsString, OsString)>,
 }
@@ -59,26 +61,20 @@ impl UpCluster {
         yaml: Option<&str>,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
-        let mut started = Self::start_once(arguments, yaml, variables).await;
-        // It chooses ports that are free; another test's cluster that was killed takes its own back.
-        for _ in 0..3 {
-            match &started {
-                Err(error) if format!("{error:#}").contains("Address already in use") => {
-                    started = Self::start_once(arguments, yaml, variables).await;
-                }
-                Ok(_) | Err(_) => break,
-            }
-        }
-        started
+        Self::start_program(&process::shardline()?, arguments, yaml, variables).await
     }
 
-    async fn start_once(
+    /// Starts a cluster with another build. [`UpCluster::restart`] then starts this build.
+    pub async fn start_program(
+        program: &Path,
         arguments: &[&str],
         yaml: Option<&str>,
         variables: &[(&str, &str)],
     ) -> Result<Self> {
-        let variables: Vec<(OsString, OsString)> =
+        let internal = Port::take_block()?;
+        let mut variables: Vec<(OsString, OsString)> =
             variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
+        variables.push(("SHARDLINE_FIRST_PORT".into(), internal.number().to_string().into()));
         let (folder, sql, console) = (Folder::new()?, Port::take()?, Port::take()?);
         let mut arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();
         if let Some(yaml) = yaml {
@@ -87,8 +83,8 @@ impl UpCluster {
             arguments.extend(["--config".into(), path.into_os_string()]);
         }
         let process =
-            start_process(folder.path(), [&sql, &console], &arguments, &variables).await?;
-        let mut cluster = Self { process, folder, sql, console, variables };
+            start_process(program, folder.path(), [&sql, &console], &arguments, &variables).await?;
+        let mut cluster = Self { process, folder, sql, console, _internal: internal, variables };
         cluster.wait_ready().await?;
         Ok(cluster)
     }
@@ -116,8 +112,14 @@ impl UpCluster {
     pub async fn restart(&mut self, arguments: &[&str]) -> Result<()> {
         let arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();
         let ports = [&self.sql, &self.console];
-        self.process =
-            start_process(self.folder.path(), ports, &arguments, &self.variables).await?;
+        self.process = start_process(
+            &process::shardline()?,
+            self.folder.path(),
+            ports,
+            &arguments,
+            &self.variables,
+        )
+        .await?;
         self.wait_ready().await
     }
 
@@ -167,7 +169,7 @@ impl UpCluster {
 
     /// SIGTERM, and waits for an orderly end.
     pub async fn stop(&mut self) -> Result<()> {
-        let status = self.process.terminate(STOP).await?;
+        let status = self.process.terminate(crate::timing::limit(STOP)).await?;
         ensure!(status.success(), "ended with {status}: {}", self.process.log_tail());
         Ok(())
     }
@@ -246,6 +248,7 @@ pub async fn run_shardline(
 }
 
 async fn start_process(
+    program: &Path,
     folder: &Path,
     [sql, console]: [&Port; 2],
     more: &[OsString],
@@ -263,8 +266,7 @@ async fn start_process(
         arguments.extend(["--mariadbd".into(), server.into_os_string()]);
     }
     let log = folder.join("up.log");
-    Process::start("shardline up", &process::shardline()?, arguments, variables.to_vec(), &log)
-        .await
+    Process::start("shardline up", program, arguments, variables.to_vec(), &log).await
 }
 
 fn read_run(dir: &Path) -> Result<RunFile> {

@@ -20,12 +20,14 @@ impl std::fmt::Display for Hopeless {
 
 impl std::error::Error for Hopeless {}
 
-/// Asks until there is an answer, at most for `limit`. `probe` says why there is none
+/// Asks until there is an answer, at most for [`crate::timing::limit`] of `limit`.
+/// `probe` says why there is none
 /// yet, or that there will be none ([`Hopeless`]).
 pub async fn until<T, F>(what: &str, limit: Duration, mut probe: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,
 {
+    let limit = crate::timing::limit(limit);
     let deadline = Instant::now() + limit;
     loop {
         let remaining = deadline.saturating_duration_since(Instant::now());

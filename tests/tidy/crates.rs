@@ -8,7 +8,10 @@ use std::{
 };
 
 /// Who may depend on whom among our own crates.
-const ALLOWED: [(&str, &[&str]); 12] = [
+const ALLOWED: [(&str, &[&str]); 15] = [
+    ("allocator", &[]),
+    ("formats", &[]),
+    ("tidy", &[]),
     ("base", &[]),
     ("model", &[]),
     ("wire", &[]),
@@ -21,6 +24,7 @@ const ALLOWED: [(&str, &[&str]); 12] = [
     (
         "console",
         &[
+            "allocator",
             "base",
             "model",
             "wire",

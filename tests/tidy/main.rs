@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The root of the checkout.
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the checkout")
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy is in the checkout")
 }
 
 /// All files of the checkout with an extension, but for what is built or installed.

@@ -3,10 +3,15 @@
 use super::record::{About, Base, FORMAT, Form, Point, Run};
 use crate::{
     backup::store::{check_absolute, failed},
+    format,
     operations::OperationError,
 };
-use serde::{Serialize, de::DeserializeOwned};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use shardline_model::{
+    catalog::Catalog,
+    id::ShardId,
+    version::{ClusterVersion, NewerFormat},
+};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
@@ -38,6 +43,21 @@ fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
     let mut numbers: Vec<u64> = names.filter_map(number).collect();
     numbers.sort_unstable();
     numbers
+}
+
+fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
+    let size = fs::metadata(path).map_err(|error| failed("read", path, &error))?.len();
+    if size > RECORD_BYTES_MAX {
+        let message = format!("{} is too large for a record", path.display());
+        return Err(OperationError::precondition("damaged", message));
+    }
+    fs::read(path).map_err(|error| failed("read", path, &error))
+}
+
+fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
+    serde_json::from_slice(text).map_err(|error| {
+        OperationError::precondition("damaged", format!("{} is damaged: {error}", path.display()))
+    })
 }
 
 impl Place {
@@ -87,17 +107,12 @@ impl Place {
     /// The disk's, or it has another form.
     pub fn about(&self) -> Result<Option<About>, OperationError> {
         let path = self.root.join("archive.json");
-        let about: Option<About> =
-            if path.is_file() { Some(self.read(&path)?) } else { return Ok(None) };
-        match about.as_ref().map(|about| about.format) {
-            Some(FORMAT) => Ok(about),
-            format => {
-                let has = format.unwrap_or(0);
-                let message =
-                    format!("the archive has the form {has}, this program knows {FORMAT}");
-                Err(OperationError::precondition("format", message))
-            }
+        if !path.is_file() {
+            return Ok(None);
         }
+        let text = read_record(&path)?;
+        format::check(format_args!("the archive {}", self.root.display()), &text, FORMAT)?;
+        parse_record(&path, &text).map(Some)
     }
 
     fn folder(&self, path: &Path) -> Result<(), OperationError> {
@@ -125,16 +140,7 @@ impl Place {
     }
 
     fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<T, OperationError> {
-        let size = fs::metadata(path).map_err(|error| failed("read", path, &error))?.len();
-        if size > RECORD_BYTES_MAX {
-            let message = format!("{} is too large for a record", path.display());
-            return Err(OperationError::precondition("damaged", message));
-        }
-        let text = fs::read(path).map_err(|error| failed("read", path, &error))?;
-        serde_json::from_slice(&text).map_err(|error| {
-            let message = format!("{} is damaged: {error}", path.display());
-            OperationError::precondition("damaged", message)
-        })
+        parse_record(path, &read_record(path)?)
     }
 
     fn shard(&self, shard: ShardId) -> PathBuf {
@@ -199,7 +205,17 @@ impl Place {
     /// # Errors
     /// The disk's, or it is damaged.
     pub fn catalog(&self, epoch: u64) -> Result<Catalog, OperationError> {
-        self.read(&self.root.join(format!("catalog-{epoch}.json")))
+        /// A catalog's format version is its cluster version.
+        #[derive(Deserialize)]
+        struct Mark {
+            version: u32,
+        }
+        let path = self.root.join(format!("catalog-{epoch}.json"));
+        let text = read_record(&path)?;
+        if let Ok(Mark { version }) = serde_json::from_slice(&text) {
+            NewerFormat::check(path.display(), version, ClusterVersion::CURRENT.0)?;
+        }
+        parse_record(&path, &text)
     }
 
     fn points_file(&self, day: u64) -> PathBuf {

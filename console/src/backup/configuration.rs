@@ -28,7 +28,7 @@ const HEAD: &str = "INSERT INTO configuration (item) VALUES";
 
 /// One thing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) enum Item {
+pub(crate) enum Item {
     Account(User),
     ConsoleUser(ConsoleUser),
     Rules(Vec<TableRule>),

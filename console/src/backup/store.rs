@@ -193,6 +193,7 @@ impl Store {
             return Err(OperationError::not_found("backup in", place)
                 .hint("backups are read where they are: ask the process on that machine"));
         };
+        crate::format::check(format_args!("the backup {place}"), &text, FORMAT)?;
         let damaged = |why: String| {
             let message = format!("{place}/{MANIFEST} is damaged: {why}");
             OperationError::precondition("damaged", message).hint("take another backup")
@@ -203,13 +204,6 @@ impl Store {
         }
         let manifest: Manifest =
             serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
-        if !(1..=FORMAT).contains(&manifest.format) {
-            let message = format!(
-                "{id} has the form {}, this program knows {FORMAT}: take the one that wrote it",
-                manifest.format
-            );
-            return Err(OperationError::precondition("format", message));
-        }
         let (place, room) = (self.place.clone(), self.room.clone());
         Ok(Kept { place, room, manifest, identities: Identities::default() })
     }

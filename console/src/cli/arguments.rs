@@ -182,6 +182,14 @@ pub struct UpArguments {
     /// Port for health checks and metrics [default: 4380, or the next free one]
     #[arg(long, env = "SHARDLINE_CONSOLE_PORT", value_name = "PORT")]
     pub console_port: Option<u16>,
+    /// First port for the metadata nodes and servers of a new cluster [default: 4390 and 4311]
+    #[arg(
+        long,
+        env = "SHARDLINE_FIRST_PORT",
+        value_name = "PORT",
+        value_parser = clap::value_parser!(u16).range(1_024..=60_000)
+    )]
+    pub first_port: Option<u16>,
     /// Load a small bank to play with
     #[arg(long, env = "SHARDLINE_DEMO", value_parser = BoolishValueParser::new())]
     pub demo: bool,

@@ -19,6 +19,7 @@ use crate::{
         step::{By, Step},
     },
     exit::{Failure, Reason},
+    format::{self, Marked, PLAN_FORMAT},
     operations::{
         configuration::{
             ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
@@ -41,7 +42,7 @@ const PLAN_KIND: &str = "ConfigPlan";
 
 /// A plan as it is kept in a file: the text that it was made of, with references in place of what they stand for.
 #[derive(Serialize, Deserialize)]
-struct KeptPlan {
+pub(crate) struct KeptPlan {
     kind: String,
     yaml: String,
     prune: bool,
@@ -84,18 +85,21 @@ fn keep(path: &Path, request: &ConfigRequest, plan: &ConfigPlan) -> Result<(), F
         prune: request.prune,
         plan: plan.clone(),
     };
-    let text = serde_json::to_string_pretty(&kept).map_err(|e| Failure::new(Reason::Failed, e))?;
+    let text = serde_json::to_string_pretty(&Marked { format: PLAN_FORMAT, value: &kept })
+        .map_err(|e| Failure::new(Reason::Failed, e))?;
     Ok(crate::local::account::write_secret(path, &text)?)
 }
 
-fn kept(path: &Path) -> Result<KeptPlan, Failure> {
+/// Reads a plan file.
+pub(crate) fn kept(path: &Path) -> Result<KeptPlan, Failure> {
     let wrong = |why: String| {
         Failure::new(Reason::Usage, format!("{} is no plan: {why}", path.display())).hint(
             "make one: shardline plan -f cluster.yaml -o plan.json; a cluster.yaml follows -f",
         )
     };
-    let kept: KeptPlan =
-        serde_json::from_str(&text(path)?).map_err(|error| wrong(error.to_string()))?;
+    let text = text(path)?;
+    format::check(path.display(), text.as_bytes(), PLAN_FORMAT)?;
+    let kept: KeptPlan = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     match kept.kind == PLAN_KIND {
         true => Ok(kept),
         false => Err(wrong(format!("it is a {}", kept.kind))),

@@ -30,6 +30,7 @@ use crate::{
 use serde::de::DeserializeOwned;
 use shardline_base::Shutdown;
 use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::version::ClusterVersion;
 use std::{collections::BTreeMap, env, io::Read, path::Path};
 
 /// The longest order or body, in bytes.
@@ -124,7 +125,8 @@ pub(super) async fn upgrade(arguments: &ReplaceArguments) -> Result<(), Failure>
     let (file, rollout) = begin(&arguments.hosts).await?;
     if agreed(&file, arguments, &rollout, "restart every proxy and metadata node, one by one")? {
         rollout.upgrade().await?;
-        println!("✓ all hosts run it; the way back: shardline cluster rollback");
+        println!("✓ all hosts run the new build; to undo that: shardline cluster rollback");
+        println!("  to enable its new features, run on any host: shardline cluster finalize");
     }
     Ok(())
 }
@@ -214,6 +216,11 @@ pub(super) fn host(verb: &HostVerb) -> Result<(), Failure> {
             let runtime = super::runtime("host", 1)?;
             print_json(&runtime.block_on(host::sow(&host::known_plan()?, order()?))?)
         }
+        HostVerb::ClusterVersion => {
+            let runtime = super::runtime("host", 1)?;
+            print_json(&runtime.block_on(host::cluster_version(&host::known_plan()?))?)
+        }
+        HostVerb::SupportedVersion => print_json(&ClusterVersion::CURRENT),
         HostVerb::Server { name } => Err(host::become_server(name)),
     }
 }

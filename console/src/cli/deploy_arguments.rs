@@ -1,6 +1,9 @@
 //! What can be written on the command line about clusters on other machines.
 
-use super::{configuration_arguments::HowArguments, operator_arguments::ConsentArguments};
+use super::{
+    configuration_arguments::HowArguments,
+    operator_arguments::{ApiArguments, ConsentArguments},
+};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -46,6 +49,17 @@ pub struct ReplaceArguments {
     pub consent: ConsentArguments,
 }
 
+/// `shardline cluster finalize`.
+#[derive(Args, Clone, Debug)]
+pub struct FinalizeArguments {
+    /// Whether the operator has confirmed.
+    #[command(flatten)]
+    pub consent: ConsentArguments,
+    /// The cluster.
+    #[command(flatten)]
+    pub api: ApiArguments,
+}
+
 /// `shardline cluster set-nodes`.
 #[derive(Args, Clone, Debug)]
 pub struct NodesArguments {
@@ -85,6 +99,10 @@ pub enum HostVerb {
     End,
     /// Write the first catalog
     Sow,
+    /// Print the cluster version
+    ClusterVersion,
+    /// Print the newest cluster version that this build supports
+    SupportedVersion,
     /// Become a database server
     Server {
         /// Its name

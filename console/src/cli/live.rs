@@ -155,6 +155,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
         ClusterVerb::Deploy(arguments) => deploy::deploy(arguments).await,
         ClusterVerb::Upgrade(arguments) => deploy::upgrade(arguments).await,
         ClusterVerb::Rollback(arguments) => deploy::roll_back(arguments).await,
+        ClusterVerb::Finalize(arguments) => super::finalize::run(arguments).await,
         ClusterVerb::SetNodes(arguments) => deploy::set_nodes(arguments).await,
     }
 }
@@ -168,6 +169,7 @@ fn summary(cluster: &ClusterView) -> String {
         "{} databases · {} tables · {} jobs running · catalog {}",
         cluster.databases, cluster.tables, cluster.jobs_running, cluster.epoch
     ));
+    text.push_str(&format!(" · {}", cluster.cluster_version.describe()));
     if let Some(now) = &cluster.now {
         text.push_str(&format!(
             "\n{:.0} statements/s · {:.1} errors/s · p50 {} · p99 {} · {} sessions",

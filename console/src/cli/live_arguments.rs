@@ -1,7 +1,9 @@
 //! What can be written on the command line about the cluster as it is now.
 
 use super::{
-    deploy_arguments::{DeployArguments, HostsArguments, NodesArguments, ReplaceArguments},
+    deploy_arguments::{
+        DeployArguments, FinalizeArguments, HostsArguments, NodesArguments, ReplaceArguments,
+    },
     operator_arguments::ApiArguments,
 };
 use clap::{Args, Subcommand, builder::BoolishValueParser};
@@ -31,6 +33,8 @@ pub enum ClusterVerb {
     Upgrade(ReplaceArguments),
     /// Make all hosts run the version before
     Rollback(ReplaceArguments),
+    /// Finish an upgrade: raise the cluster version, which enables new features and ends rollback
+    Finalize(FinalizeArguments),
     /// Say which metadata nodes there are, while they work: a lost one is replaced, one becomes three
     SetNodes(NodesArguments),
 }

@@ -4,6 +4,7 @@ use super::arguments::MetaArguments;
 use crate::{
     config::{self, Seed, seed},
     exit::{Failure, Reason, chain},
+    operations::upgrade,
     up::{
         admin::Readiness,
         nodes::{self, Parts},
@@ -101,6 +102,7 @@ async fn bootstrap(
     let sown = loop {
         match MetaClient::connect(client.clone(), &shutdown).await {
             Ok(client) if client.catalog().shards.is_empty() => {
+                upgrade::finalize_new_cluster(&client).await;
                 break sow::sow(&client, &seed).await.map_err(|failure| failure.message);
             }
             Ok(_) => break Ok(()),

@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     exit::{Failure, Reason},
+    format::{self, Marked, PLAN_FORMAT},
     operations::{JobVerb, JobView, StartRequest, Started},
 };
 use shardline_rebalancer::plan::RebalancePlan;
@@ -82,17 +83,20 @@ async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
 }
 
 fn write(path: &Path, plan: &RebalancePlan) -> Result<(), Failure> {
-    let text = serde_json::to_string_pretty(plan).map_err(|e| Failure::new(Reason::Failed, e))?;
+    let text = serde_json::to_string_pretty(&Marked { format: PLAN_FORMAT, value: plan })
+        .map_err(|e| Failure::new(Reason::Failed, e))?;
     std::fs::write(path, text).map_err(|error| {
         Failure::new(Reason::Failed, format!("cannot write {}: {error}", path.display()))
     })
 }
 
-fn read(path: &Path) -> Result<RebalancePlan, Failure> {
+/// Reads a plan file.
+pub(crate) fn read(path: &Path) -> Result<RebalancePlan, Failure> {
     let wrong = |error: &dyn std::fmt::Display| {
         Failure::new(Reason::Usage, format!("cannot read the plan {}: {error}", path.display()))
     };
     let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
+    format::check(path.display(), text.as_bytes(), PLAN_FORMAT)?;
     serde_json::from_str(&text).map_err(|error| wrong(&error))
 }
 

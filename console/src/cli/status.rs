@@ -4,6 +4,7 @@
 use super::arguments::{Output, StatusArguments};
 use crate::{
     exit::{Failure, Reason, chain},
+    operations::upgrade::ClusterVersionView,
     up::folder::Folder,
 };
 use comfy_table::{Table, presets};
@@ -23,6 +24,7 @@ struct Report {
     api_version: &'static str,
     kind: &'static str,
     cluster: String,
+    cluster_version: ClusterVersionView,
     epoch: u64,
     leader: Option<u64>,
     term: u64,
@@ -138,6 +140,7 @@ fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> 
         api_version: "shardline/v1",
         kind: "ClusterStatus",
         cluster: catalog.cluster.clone(),
+        cluster_version: ClusterVersionView::of(catalog),
         epoch: catalog.epoch.0,
         leader: status.leader,
         term: status.term,
@@ -165,8 +168,12 @@ async fn probe(address: &ServerAddress) -> (&'static str, String) {
 
 fn print_tables(report: &Report) {
     println!(
-        "Cluster {} · epoch {} · {} databases · {} tables\n",
-        report.cluster, report.epoch, report.databases, report.tables
+        "Cluster {} · epoch {} · {} databases · {} tables · {}\n",
+        report.cluster,
+        report.epoch,
+        report.databases,
+        report.tables,
+        report.cluster_version.describe()
     );
     let mut shards = table(&["SHARD", "PRIMARY", "REPLICAS", "STATE", "DETAIL"]);
     for line in &report.shards {

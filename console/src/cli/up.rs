@@ -48,6 +48,7 @@ pub(super) fn run(arguments: &UpArguments) -> Result<(), Failure> {
             shards: arguments.shards,
             sql_port: arguments.sql_port,
             console_port: arguments.console_port,
+            first_port: arguments.first_port,
             meta_nodes: arguments.meta_nodes,
             replicas: arguments.replicas,
             names: past.iter().flat_map(Past::shard_names).collect(),

@@ -347,10 +347,6 @@ impl ClusterFile {
 
     /// Checks what the shape alone does not say.
     pub(super) fn check(&self) -> Result<(), Fault> {
-        if self.api_version.value != API_VERSION {
-            let message = format!("apiVersion must be {API_VERSION}");
-            return Err(Fault::at(&self.api_version, message));
-        }
         if let Some(shards) = &self.shards
             && let ShardsSpec::Servers(servers) = &shards.value
         {

@@ -113,6 +113,7 @@ pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Cl
 
 /// The same with what the file refers to from somewhere else.
 pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile, Fault> {
+    check_api_version(text)?;
     let mut file: ClusterFile = from_yaml(text).map_err(|error| {
         let error = error.without_snippet();
         Fault {
@@ -123,6 +124,25 @@ pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile
     file.resolve(references)?;
     file.check()?;
     Ok(file)
+}
+
+/// Checks `apiVersion` first: a file of a later version has keys that would be called unknown.
+fn check_api_version(text: &str) -> Result<(), Fault> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Mark {
+        api_version: serde_saphyr::Spanned<String>,
+    }
+    match from_yaml::<Mark>(text) {
+        Ok(Mark { api_version }) if api_version.value != file::API_VERSION => {
+            let (found, supported) = (&api_version.value, file::API_VERSION);
+            let message = format!(
+                "apiVersion must be {supported}: this build of Shardline does not support {found:?}"
+            );
+            Err(Fault::at(&api_version, message))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// YAML 1.2: `N`, `no` and `on` are texts, only `true` and `false` are booleans.

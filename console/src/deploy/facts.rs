@@ -98,6 +98,7 @@ mod tests {
 
     fn plan() -> HostPlan {
         HostPlan {
+            format: crate::deploy::plan::FORMAT,
             cluster: "bank".into(),
             host: "a".into(),
             address: [10, 0, 0, 1].into(),

@@ -1,7 +1,7 @@
 //! The files of a host: where they are, who may read them, and which of them are not as they should be.
 
 use super::{
-    plan::{HostPlan, Order, Part, Secrets, ServerPart},
+    plan::{FORMAT, HostPlan, Order, Part, Secrets, ServerPart},
     units,
 };
 use crate::{
@@ -9,6 +9,7 @@ use crate::{
     exit::{Failure, Reason},
     local::{Programs, account::random_hex},
 };
+use shardline_model::version::NewerFormat;
 use std::{
     collections::BTreeSet,
     fs,
@@ -77,6 +78,7 @@ struct Owner {
 
 /// Writes what is missing or different; which parts must be started again to follow it.
 pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
+    NewerFormat::check("the order", order.plan.format, FORMAT)?;
     let (plan, owner) = (&order.plan, owner()?);
     for folder in [CONFIGURATION, TLS] {
         fs::create_dir_all(folder).map_err(|error| failed("create", folder, error))?;
@@ -173,13 +175,20 @@ pub(super) fn secrets() -> Result<Secrets, Failure> {
 /// # Errors
 /// It was told something that cannot be read: it is not to be taken for a new one, which would get other secrets.
 pub(super) fn known() -> Result<Option<HostPlan>, Failure> {
-    let text = match fs::read_to_string(PLAN) {
+    read_plan(Path::new(PLAN))
+}
+
+/// Reads a `host.json`; None if there is no such file.
+pub(crate) fn read_plan(path: &Path) -> Result<Option<HostPlan>, Failure> {
+    let name = path.to_string_lossy();
+    let text = match fs::read(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(failed("read", PLAN, error)),
+        Err(error) => return Err(failed("read", &name, error)),
     };
-    serde_json::from_str(&text).map(Some).map_err(|error| {
-        Failure::new(Reason::Failed, format!("{PLAN} is not understood: {error}"))
+    crate::format::check(&name, &text, FORMAT)?;
+    serde_json::from_slice(&text).map(Some).map_err(|error| {
+        Failure::new(Reason::Failed, format!("{name} is not understood: {error}"))
             .hint("bring it back from a backup, or use the program that wrote it")
     })
 }

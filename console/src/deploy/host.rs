@@ -9,13 +9,14 @@ use crate::{
     local::{
         Account, Programs, ServerSettings, Template, account::EVERYWHERE, settings::REDO_LOG_MIB,
     },
+    operations::upgrade,
     supervisor::Supervisor,
     up::{nodes::roots, sow},
 };
 use serde::{Deserialize, Serialize};
 use shardline_base::Shutdown;
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, TlsFiles};
-use shardline_model::change::Change;
+use shardline_model::{change::Change, version::ClusterVersion};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -195,6 +196,7 @@ pub async fn set_members(plan: &HostPlan, wanted: &BTreeMap<u64, String>) -> Res
 pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
     let meta = connect(plan).await?;
     if meta.catalog().shards.is_empty() {
+        upgrade::finalize_new_cluster(&meta).await;
         sow::propose(&meta, changes).await?;
     }
     let account = Account::load_or_create(Path::new(files::PASSWORD))?;
@@ -206,6 +208,16 @@ pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
     let set_up = Supervisor::new(meta.clone(), login).set_up().await;
     meta.stop().await;
     set_up.map_err(|reason| Failure::new(Reason::Failed, reason))
+}
+
+/// Reads the cluster version from the metadata service.
+///
+/// # Errors
+/// The service cannot be reached.
+pub async fn cluster_version(plan: &HostPlan) -> Result<ClusterVersion, Failure> {
+    let meta = connect(plan).await?;
+    meta.stop().await;
+    Ok(meta.catalog().version)
 }
 
 /// What this host was told to be.

@@ -2,7 +2,7 @@
 
 use super::{
     files,
-    plan::{HostPlan, META_PORT, SQL_PORT, ServerPart},
+    plan::{FORMAT, HostPlan, META_PORT, SQL_PORT, ServerPart},
 };
 use crate::{
     config::{
@@ -54,6 +54,7 @@ pub fn of(file: &ClusterFile) -> Result<Vec<HostLayout>, String> {
             meta: host.meta,
             destination: host.ssh.clone().unwrap_or_else(|| format!("root@{}", host.address)),
             plan: HostPlan {
+                format: FORMAT,
                 cluster: file.name().to_owned(),
                 host: name.clone(),
                 address: host.address,

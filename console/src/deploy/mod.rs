@@ -16,3 +16,4 @@ pub mod files;
 pub mod host;
 pub mod members;
 pub mod units;
+mod versions;

@@ -14,10 +14,19 @@ pub const META_PORT: u16 = 4390;
 pub const CONSOLE_PORT: u16 = 4380;
 /// Clients of a proxy.
 pub const SQL_PORT: u16 = 4306;
+/// The version of `host.json`, and of the orders that carry it to a host.
+pub const FORMAT: u32 = 1;
+
+fn first_format() -> u32 {
+    1
+}
 
 /// All parts of a cluster on one host. It holds no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPlan {
+    /// The version of `host.json`; the first release wrote none.
+    #[serde(default = "first_format")]
+    pub format: u32,
     /// The cluster's name.
     pub cluster: String,
     /// The host's name in `cluster.yaml`.

@@ -6,6 +6,7 @@ use super::{
     layout::{self, HostLayout},
     plan::{HostPlan, Order, Part, Secrets},
     remote::{Program, Remote},
+    versions,
 };
 use crate::{
     certificates::Authority,
@@ -195,8 +196,13 @@ impl Rollout {
     }
 
     async fn replace(&self, plans: Vec<(&Host, HostPlan)>) -> Result<(), Failure> {
+        let first = self.metadata_host()?;
+        let cluster = versions::of_cluster(&first.remote, first.runs().unwrap_or_default()).await?;
+        for (host, plan) in &plans {
+            versions::check_supported(&host.remote, &plan.program, cluster).await?;
+        }
         let secrets = self.secrets().await?;
-        self.metadata_host()?.ask::<()>("host settle", &()).await?;
+        first.ask::<()>("host settle", &()).await?;
         for (done, (host, plan)) in plans.iter().enumerate() {
             let runs = host.runs().unwrap_or_default();
             if runs == plan.program {

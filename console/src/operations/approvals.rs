@@ -69,7 +69,7 @@ pub struct Approval {
 
 /// As it is kept.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Noted {
+pub(crate) struct Noted {
     approval: Approval,
     /// The argon2id hash of the request: it may have passwords in it.
     request: String,

@@ -112,7 +112,7 @@ pub struct DumpView {
 /// The settings as they are kept.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Noted {
+pub(crate) struct Noted {
     settings: ArchiveSettings,
     since_unix_s: u64,
 }

@@ -36,10 +36,10 @@ pub struct CapacityView {
 
 /// A moment, in seconds since 1970, and the bytes that were used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Note(u64, u64);
+pub(crate) struct Note(u64, u64);
 
 /// The notes of a shard's servers, by address, the oldest first.
-type Noted = BTreeMap<String, Vec<Note>>;
+pub(crate) type Noted = BTreeMap<String, Vec<Note>>;
 
 /// Bytes that come in a day: the slope of the line that is nearest to the notes. None before they span a day.
 fn growth(notes: &[Note]) -> Option<f64> {

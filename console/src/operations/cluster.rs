@@ -1,6 +1,6 @@
 //! The cluster as a whole: what is up, and one sentence about it.
 
-use super::{OperationError, Operations, ShardView, servers::number};
+use super::{OperationError, Operations, ShardView, servers::number, upgrade::ClusterVersionView};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,9 @@ pub struct ClusterView {
     pub name: String,
     /// The version of the process that answers.
     pub version: String,
+    /// The cluster version, and whether an upgrade waits to be finalized.
+    #[serde(default)]
+    pub cluster_version: ClusterVersionView,
     /// The catalog's version.
     pub epoch: u64,
     /// The version of all that plans depend on: the ETag.
@@ -228,6 +231,7 @@ impl Operations {
         ClusterView {
             name: catalog.cluster.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_version: ClusterVersionView::of(&catalog),
             epoch: catalog.epoch.0,
             plans_epoch: catalog.planned.0,
             health: health(&catalog, &shards, status.as_ref()),

@@ -164,3 +164,9 @@ impl From<OperationError> for Failure {
         }
     }
 }
+
+impl From<shardline_model::version::NewerFormat> for OperationError {
+    fn from(error: shardline_model::version::NewerFormat) -> Self {
+        Self::precondition("format", error.to_string())
+    }
+}

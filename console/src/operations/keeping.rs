@@ -56,3 +56,20 @@ impl Operations {
 pub(super) fn numbered(number: u64) -> String {
     format!("{number:012}")
 }
+
+/// The types that are stored as records. Their layout belongs to the cluster version.
+#[cfg(test)]
+pub(crate) type StoredRecords = (
+    (
+        crate::alarms::alarm::Alarm,
+        crate::alarms::alarm::Silence,
+        crate::alarms::receiver::Receiver,
+        crate::alarms::rule::RuleSetting,
+    ),
+    (super::approvals::ApprovalPolicy, super::approvals::Noted),
+    (super::archives::Noted, super::schedules::Noted),
+    (super::backups::BackupView, super::restores::RestoreView),
+    (super::inspection_schedule::InspectionSchedule, crate::inspection::report::Report),
+    (super::capacity::Noted, super::configuration::versions::ConfigVersion),
+    (shardline_proxy::difference::Difference, shardline_model::function::Uses),
+);

@@ -4,6 +4,7 @@
 
 pub mod error;
 pub mod request;
+pub mod upgrade;
 pub mod view;
 
 mod access;
@@ -51,6 +52,8 @@ pub mod statements;
 mod words;
 
 pub use error::{OperationError, Problem};
+#[cfg(test)]
+pub(crate) use keeping::StoredRecords;
 pub use request::{JobVerb, PlanRequest, StartRequest, ThrottleRequest, UntilRequest};
 pub(crate) use servers::login;
 pub use view::{EventView, JobView, MoveView, ShardView, Started};

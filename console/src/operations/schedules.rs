@@ -144,7 +144,7 @@ pub(super) fn last_time(every_h: u32, at_minute: u32, now_unix_s: u64) -> u64 {
 /// A schedule as it is kept.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Noted {
+pub(crate) struct Noted {
     schedule: Schedule,
     since_unix_s: u64,
 }

@@ -146,6 +146,10 @@ impl Cluster {
         sow::sow(&meta, &seed).await?;
         set_up_groups(&meta, &account).await?;
         let operations = self.start_proxy(running, &state, &account, meta, data).await?;
+        // This process is the whole cluster, unless an older `shardline proxy` has joined it.
+        if let Err(error) = operations.finalize_upgrade().await {
+            tracing::warn!(%error, "the upgrade is not finalized; run `shardline cluster finalize`");
+        }
         operations.set_local(local);
         if self.past.is_some() {
             // What was under way at that moment is seen as half of it until it is decided.

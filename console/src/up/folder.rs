@@ -1,7 +1,10 @@
 //! The folder of a local cluster: its marker, what it remembers, who runs it, and how it
 //! is removed. Only folders with the marker are ever changed or removed.
 
-use crate::exit::{Failure, Reason};
+use crate::{
+    exit::{Failure, Reason},
+    format::{self, Marked},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs,
@@ -38,7 +41,7 @@ const ENTRIES: [&str; 14] = [
 /// Backups: they stay when the rest is removed, and a new cluster may begin beside them.
 pub(super) const BACKUPS: &str = "backups";
 /// Version of the folder's layout.
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 /// Longest path of a unix socket, less the name of the socket itself.
 const SOCKET_FOLDER_BYTES_MAX: usize = 90;
 
@@ -276,18 +279,7 @@ impl Folder {
 
     /// What the folder remembers; None in a new one.
     pub fn state(&self) -> Result<Option<FolderState>, Failure> {
-        let state: Option<FolderState> = self.read(MARKER)?;
-        match state {
-            Some(state) if state.format != FORMAT => Err(Failure::new(
-                Reason::Precondition,
-                format!(
-                    "{} has layout {}, this program knows layout {FORMAT}",
-                    self.root.display(),
-                    state.format
-                ),
-            )),
-            state => Ok(state),
-        }
+        self.read(MARKER)
     }
 
     /// A new folder's state, without shards or ports.
@@ -318,7 +310,7 @@ impl Folder {
 
     /// Publishes what this process runs.
     pub fn publish(&self, run: &RunState) -> Result<(), Failure> {
-        self.write(RUN, run)
+        self.write(RUN, &Marked { format: FORMAT, value: run })
     }
 
     /// Removes what [`Folder::publish`] wrote.
@@ -392,6 +384,7 @@ impl Folder {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(file_failure("read", &path, &error)),
         };
+        format::check(path.display(), text.as_bytes(), FORMAT)?;
         serde_json::from_str(&text).map(Some).map_err(|error| {
             Failure::new(
                 Reason::Precondition,

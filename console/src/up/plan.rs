@@ -13,7 +13,7 @@ use crate::{
 const SQL_PORT: u16 = 4306;
 const CONSOLE_PORT: u16 = 4380;
 const META_PORT: u16 = 4390;
-pub(super) const SHARD_PORT: u16 = 4311;
+const SHARD_PORT: u16 = 4311;
 /// Shards of a new cluster when nobody says.
 const SHARDS: u32 = 3;
 /// Servers that have no rows and compute for them.
@@ -28,6 +28,8 @@ pub struct Wishes {
     pub sql_port: Option<u16>,
     /// Port for health checks and metrics.
     pub console_port: Option<u16>,
+    /// First port for the metadata nodes and servers of a new cluster.
+    pub first_port: Option<u16>,
     /// How many metadata nodes a new cluster gets.
     pub meta_nodes: u8,
     /// How many replicas each shard of a new cluster gets.
@@ -74,11 +76,16 @@ pub fn decide(
                 true => names(count.unwrap_or(SHARDS), compute.unwrap_or(COMPUTE)),
                 false => wishes.names.clone(),
             };
+            let meta_nodes = u16::from(wishes.meta_nodes);
+            let (meta_port, shard_port) = match wishes.first_port {
+                Some(first) => (first, first + meta_nodes),
+                None => (META_PORT, SHARD_PORT),
+            };
             state.shards = (0..)
                 .zip(names)
                 .map(|(n, (name, computes))| LocalShard {
                     name,
-                    port: SHARD_PORT + n,
+                    port: shard_port + n,
                     server_id: u32::from(n) + 1,
                     unsown: false,
                     replicas: Vec::new(),
@@ -86,7 +93,7 @@ pub fn decide(
                 })
                 .collect();
             add_replicas(&mut state, replicas.unwrap_or(0));
-            state.meta_ports = (0..u16::from(wishes.meta_nodes)).map(|n| META_PORT + n).collect();
+            state.meta_ports = (0..meta_nodes).map(|n| meta_port + n).collect();
             (state.sql_port, state.console_port) = (SQL_PORT, CONSOLE_PORT);
             state
         }
@@ -151,12 +158,16 @@ fn refuse_other_replicas(wanted: Option<u32>, state: &FolderState) -> Result<(),
     }
 }
 
+/// Returns the port at which the search begins when a cluster needs one for another server.
+pub(super) fn first_server_port(state: &FolderState) -> u16 {
+    state.shards.iter().map(|shard| shard.port).min().unwrap_or(SHARD_PORT)
+}
+
 fn add_replicas(state: &mut FolderState, count: u32) {
-    let mut server_id = state.free_server_id();
+    let (mut server_id, port) = (state.free_server_id(), first_server_port(state));
     for shard in state.shards.iter_mut().filter(|shard| !shard.computes) {
         for number in 1..=count {
             let name = format!("{}-r{number}", shard.name);
-            let port = SHARD_PORT;
             shard.replicas.push(LocalReplica { name, port, server_id, unsown: false });
             server_id += 1;
         }
@@ -254,6 +265,7 @@ mod tests {
             shards: None,
             sql_port: None,
             console_port: None,
+            first_port: None,
             meta_nodes: 1,
             replicas: None,
             names: Vec::new(),

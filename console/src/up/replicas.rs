@@ -75,7 +75,7 @@ impl LocalShards {
             .map(|number| format!("{shard}-r{number}"))
             .find(|name| replicas.iter().all(|replica| replica.name != *name))
             .unwrap_or_default();
-        let port = self.free_port(plan::SHARD_PORT)?;
+        let port = self.free_port(plan::first_server_port(&state))?;
         let replica = LocalReplica { name: name.clone(), port, server_id, unsown: true };
         state.shards[at].replicas.push(replica);
         self.folder.save(&state).map_err(failed)?;

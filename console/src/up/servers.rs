@@ -258,7 +258,7 @@ impl LocalShards {
             return Err(OperationError::precondition("limit", message));
         }
         let server_id = state.free_server_id();
-        let (port, replicas) = (plan::SHARD_PORT, Vec::new());
+        let (port, replicas) = (plan::first_server_port(state), Vec::new());
         let name = name.to_owned();
         let computes = false;
         state.shards.push(LocalShard { name, port, server_id, unsown: true, replicas, computes });

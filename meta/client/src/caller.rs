@@ -135,6 +135,12 @@ impl Caller {
                     self.set_leader(Some(endpoint));
                     return Ok(Answer { response, attempts });
                 }
+                Err(AttemptError::Frame {
+                    source: source @ FrameError::PeerTooOld { .. }, ..
+                }) => {
+                    let reason = source.to_string();
+                    return Err(CallError::Refused { operation, endpoints: endpoint, reason });
+                }
                 Err(error) => {
                     self.set_leader(None);
                     *last.lock() = error_chain(&error);

@@ -16,6 +16,7 @@ use shardline_model::{
     catalog::Catalog,
     change::{Applied, Change},
     id::{Epoch, Incarnation, TableId},
+    version::{ClusterVersion, Requires},
 };
 use std::{
     collections::BTreeSet,
@@ -104,6 +105,7 @@ impl MetaClient {
     }
 
     /// The newest catalog that has arrived. A few nanoseconds; never waits.
+    #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.shared.catalog.load_full()
     }
@@ -150,6 +152,17 @@ impl MetaClient {
                 other => return Err(self.unexpected(operation, &other).into()),
             }
         }
+    }
+
+    /// Raises the cluster version to the newest that this build supports. May be repeated.
+    ///
+    /// # Errors
+    /// [`CallError::Refused`] names each metadata node and proxy that runs an older build.
+    pub async fn finalize_upgrade(&self) -> Result<(), ProposeError> {
+        if self.catalog().version < ClusterVersion::CURRENT {
+            self.propose(Change::FinalizeUpgrade(Requires, ClusterVersion::CURRENT)).await?;
+        }
+        Ok(())
     }
 
     /// Reserves `count` consecutive numbers of a table's sequence, none below `at_least`.

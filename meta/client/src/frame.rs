@@ -1,8 +1,12 @@
-//! Frames: a 4-byte little-endian length, then a postcard body. The length is checked
-//! before anything is allocated, and memory grows only with the bytes that really arrive.
+//! Frames: a 4-byte little-endian length, then a body. The length is checked before anything is
+//! allocated, and memory grows only with the bytes that really arrive.
+//!
+//! The body is the message's 4-byte version and the message ([`crate::codec`]). With a peer of the
+//! first release it is the message alone.
 
+use crate::codec::{CodecError, Encoded, Message};
 use bytes::{Buf, Bytes, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
+use shardline_model::version::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The longest body, in bytes.
@@ -18,6 +22,7 @@ pub const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 pub const SNAPSHOT_BYTES_MAX: u64 = 512 << 20;
 
 const HEADER_BYTES: usize = 4;
+const VERSION_BYTES: usize = 4;
 /// Buffers above this are given back after a frame.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
@@ -31,13 +36,18 @@ pub enum FrameError {
         bytes: usize,
     },
     /// The body is not the message that was expected.
-    #[error("a frame cannot be decoded")]
-    Body(#[source] postcard::Error),
-    /// Bytes are left after the message.
-    #[error("a frame has {bytes} bytes after its message")]
-    Trailing {
-        /// How many.
-        bytes: usize,
+    #[error(transparent)]
+    Body(#[from] CodecError),
+    /// The message uses something that the peer does not have.
+    #[error(
+        "the message requires cluster version {required}, but the receiver supports only version \
+         {supported}"
+    )]
+    PeerTooOld {
+        /// The version of the message.
+        required: ClusterVersion,
+        /// The newest version that the peer supports.
+        supported: ClusterVersion,
     },
     /// The connection ended inside a frame.
     #[error("the connection ended inside a frame")]
@@ -63,24 +73,33 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     Ok(Some(buffer.split_to(bytes).freeze()))
 }
 
-/// Encodes a message with its header.
-pub fn encode<T: Serialize + ?Sized>(message: &T) -> Result<Vec<u8>, FrameError> {
-    let mut frame =
-        postcard::to_extend(message, vec![0; HEADER_BYTES]).map_err(FrameError::Body)?;
-    let bytes = frame.len() - HEADER_BYTES;
-    if bytes > FRAME_BYTES_MAX {
-        return Err(FrameError::TooLong { bytes });
+/// Checks that a message fits a frame, whoever the peer is.
+pub fn check_length(message: &Encoded) -> Result<(), FrameError> {
+    match VERSION_BYTES + message.bytes.len() {
+        bytes if bytes > FRAME_BYTES_MAX => Err(FrameError::TooLong { bytes }),
+        _ => Ok(()),
     }
-    frame[..HEADER_BYTES].copy_from_slice(&(bytes as u32).to_le_bytes());
-    Ok(frame)
 }
 
-/// Decodes a body; all of it must be the message.
-pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
-    match postcard::take_from_bytes(body).map_err(FrameError::Body)? {
-        (message, []) => Ok(message),
-        (_, rest) => Err(FrameError::Trailing { bytes: rest.len() }),
+/// Builds the frame of a message for a peer that supports versions up to `peer`.
+pub fn build(message: &Encoded, peer: ClusterVersion) -> Result<Vec<u8>, FrameError> {
+    check_length(message)?;
+    if message.version > peer {
+        return Err(FrameError::PeerTooOld { required: message.version, supported: peer });
     }
+    let version = message.version.0.to_le_bytes();
+    let version: &[u8] = if peer == ClusterVersion::FIRST { &[] } else { &version };
+    let length = (version.len() + message.bytes.len()) as u32;
+    Ok([&length.to_le_bytes(), version, &message.bytes].concat())
+}
+
+/// Decodes the body of a frame from a peer that supports versions up to `peer`.
+pub fn decode<T: Message>(body: &[u8], peer: ClusterVersion) -> Result<T, FrameError> {
+    if peer == ClusterVersion::FIRST {
+        return Ok(T::decode(peer, body)?);
+    }
+    let (version, message) = body.split_first_chunk::<VERSION_BYTES>().ok_or(FrameError::Cut)?;
+    Ok(T::decode(ClusterVersion(u32::from_le_bytes(*version)), message)?)
 }
 
 /// Frames over a byte stream.
@@ -88,12 +107,18 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, FrameError> {
 pub struct FrameStream<S> {
     stream: S,
     buffer: BytesMut,
+    peer: ClusterVersion,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
-    /// Frames over `stream`.
-    pub fn new(stream: S) -> Self {
-        Self { stream, buffer: BytesMut::new() }
+    /// Frames over `stream`, whose other end supports versions up to `peer`.
+    pub fn new(stream: S, peer: ClusterVersion) -> Self {
+        Self { stream, buffer: BytesMut::new(), peer }
+    }
+
+    /// Returns the newest version that the other end supports.
+    pub fn peer_version(&self) -> ClusterVersion {
+        self.peer
     }
 
     /// Reads one body; None at a clean end. Cancel-safe: what was read stays buffered.
@@ -115,28 +140,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     }
 
     /// Reads one message; None at a clean end. Cancel-safe.
-    pub async fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, FrameError> {
-        self.read().await?.map(|body| decode(&body)).transpose()
+    pub async fn receive<T: Message>(&mut self) -> Result<Option<T>, FrameError> {
+        self.read().await?.map(|body| decode(&body, self.peer)).transpose()
     }
 
     /// Writes one message and flushes it. Not cancel-safe: the connection is lost then.
-    pub async fn send<T: Serialize + ?Sized>(&mut self, message: &T) -> Result<(), FrameError> {
-        self.send_encoded(&encode(message)?).await
+    pub async fn send<T: Message>(&mut self, message: &T) -> Result<(), FrameError> {
+        self.send_encoded(&message.encode()?).await
     }
 
-    /// Writes what [`encode`] gave and flushes it. Not cancel-safe.
-    pub async fn send_encoded(&mut self, frame: &[u8]) -> Result<(), FrameError> {
-        self.stream.write_all(frame).await.map_err(FrameError::Io)?;
+    /// Writes an encoded message and flushes it. Not cancel-safe.
+    pub async fn send_encoded(&mut self, message: &Encoded) -> Result<(), FrameError> {
+        self.stream.write_all(&build(message, self.peer)?).await.map_err(FrameError::Io)?;
         self.stream.flush().await.map_err(FrameError::Io)
     }
 }
 
-/// Fuzz entry: any bytes as a stream of frames, each decoded as every message.
+/// Fuzz entry: any bytes as a stream of frames, each decoded as every message from every peer.
 pub fn fuzz(bytes: &[u8]) {
     let mut buffer = BytesMut::from(bytes);
     while let Ok(Some(body)) = take(&mut buffer) {
-        let _ = decode::<crate::rpc::Request>(&body);
-        let _ = decode::<crate::rpc::Response>(&body);
-        let _ = decode::<crate::rpc::WatchEvent>(&body);
+        for peer in [ClusterVersion::FIRST, ClusterVersion::CURRENT] {
+            let _ = decode::<crate::rpc::Request>(&body, peer);
+            let _ = decode::<crate::rpc::Response>(&body, peer);
+            let _ = decode::<crate::rpc::WatchEvent>(&body, peer);
+        }
     }
 }

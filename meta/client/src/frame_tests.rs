@@ -1,6 +1,7 @@
 //! Frames: any bytes are harmless, caps hold, splits do not matter.
 
 use crate::{
+    codec::{CodecError, Message},
     frame::{self, FRAME_BYTES_MAX, FrameError, FrameStream},
     rpc::{LeaseInstance, ProxyLoad, ProxyRegistration, Request, RequestId, Response, WatchEvent},
 };
@@ -9,8 +10,16 @@ use proptest::prelude::*;
 use shardline_model::{
     change::Change,
     id::{Epoch, Incarnation, ProxyId, TableId},
+    version::ClusterVersion,
 };
 use std::sync::Arc;
+use tokio::io::AsyncWriteExt;
+
+const PEER: ClusterVersion = ClusterVersion::CURRENT;
+
+fn framed(message: &impl Message) -> Result<Vec<u8>, FrameError> {
+    frame::build(&message.encode()?, PEER)
+}
 
 fn requests() -> impl Strategy<Value = Request> {
     prop_oneof![
@@ -67,11 +76,11 @@ proptest! {
         sent in prop::collection::vec(requests(), 1..6),
         piece in 1..50_usize,
     ) {
-        let stream: Vec<u8> = sent.iter().flat_map(|it| frame::encode(it).unwrap()).collect();
+        let stream: Vec<u8> = sent.iter().flat_map(|it| framed(it).unwrap()).collect();
         for piece in [1, piece, stream.len()] {
             let bodies = bodies_in_pieces(&stream, piece);
             let received: Vec<Request> =
-                bodies.iter().map(|body| frame::decode(body).unwrap()).collect();
+                bodies.iter().map(|body| frame::decode(body, PEER).unwrap()).collect();
             prop_assert_eq!(&received, &sent);
         }
     }
@@ -89,7 +98,7 @@ proptest! {
         request in requests(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
     ) {
-        let mut damaged = frame::encode(&request).unwrap();
+        let mut damaged = framed(&request).unwrap();
         for (at, value) in flips {
             let at = at.index(damaged.len());
             damaged[at] = value;
@@ -108,33 +117,32 @@ proptest! {
 
 #[test]
 fn bytes_after_a_message_are_an_error() {
-    let frame = frame::encode(&Request::ClusterStatus).unwrap();
+    let frame = framed(&Request::ClusterStatus).unwrap();
     let mut body = frame[4..].to_vec();
-    assert!(frame::decode::<Request>(&body).is_ok());
+    assert!(frame::decode::<Request>(&body, PEER).is_ok());
     body.push(0);
-    let refused = frame::decode::<Request>(&body);
-    assert!(matches!(refused, Err(FrameError::Trailing { bytes: 1 })));
+    let refused = frame::decode::<Request>(&body, PEER);
+    assert!(matches!(refused, Err(FrameError::Body(CodecError::Trailing { bytes: 1 }))));
 }
 
 #[test]
 fn a_message_over_the_cap_is_not_sent() {
     let part = vec![0; FRAME_BYTES_MAX];
-    let event = WatchEvent::Snapshot { part, remaining_bytes: 0 };
-    assert!(matches!(frame::encode(&event), Err(FrameError::TooLong { .. })));
+    let event = WatchEvent::Snapshot { part, remaining_bytes: 0, version: PEER };
+    assert!(matches!(framed(&event), Err(FrameError::TooLong { .. })));
 }
 
 #[tokio::test]
 async fn a_stream_tells_a_clean_end_from_a_cut() {
-    let (near, far) = tokio::io::duplex(64);
-    let (mut near, mut far) = (FrameStream::new(near), FrameStream::new(far));
+    let (mut near, far) = tokio::io::duplex(64);
+    let mut far = FrameStream::new(far, PEER);
     let answer = Response::Reserved { first: 1, end: 2 };
-    near.send(&answer).await.unwrap();
-    near.send_encoded(&[9, 0]).await.unwrap();
+    near.write_all(&[framed(&answer).unwrap(), vec![9, 0]].concat()).await.unwrap();
     drop(near);
     assert_eq!(far.receive::<Response>().await.unwrap(), Some(answer));
     assert!(matches!(far.receive::<Response>().await, Err(FrameError::Cut)));
 
     let (near, far) = tokio::io::duplex(64);
     drop(near);
-    assert_eq!(FrameStream::new(far).receive::<Response>().await.unwrap(), None);
+    assert_eq!(FrameStream::new(far, PEER).receive::<Response>().await.unwrap(), None);
 }

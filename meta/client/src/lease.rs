@@ -61,21 +61,25 @@ struct Holding {
 
 impl ProxyLease {
     /// The id: unique in the cluster while the lease is valid.
+    #[inline]
     pub fn proxy_id(&self) -> ProxyId {
         self.holding.proxy
     }
 
     /// The number of this life of the proxy; no other ever has it.
+    #[inline]
     pub fn incarnation(&self) -> Incarnation {
         self.holding.incarnation
     }
 
     /// Whether the id is certainly ours now. An atomic load and a clock read.
+    #[inline]
     pub fn valid(&self) -> bool {
         !self.remaining().is_zero()
     }
 
     /// The same at a moment that was just read from the clock.
+    #[inline]
     pub fn valid_at(&self, now: Instant) -> bool {
         let holding = &*self.holding;
         if holding.ended.load(Ordering::Acquire) {
@@ -86,6 +90,7 @@ impl ProxyLease {
     }
 
     /// How long the id is ours without another renewal; zero when it is not.
+    #[inline]
     pub fn remaining(&self) -> Duration {
         self.holding.remaining()
     }
@@ -136,6 +141,7 @@ impl Drop for ProxyLease {
 }
 
 impl Holding {
+    #[inline]
     fn remaining(&self) -> Duration {
         if self.ended.load(Ordering::Acquire) {
             return Duration::ZERO;

@@ -8,6 +8,7 @@
 
 mod caller;
 mod client;
+pub mod codec;
 mod config;
 mod error;
 pub mod frame;
@@ -19,6 +20,8 @@ pub mod tls;
 pub mod transport;
 mod watcher;
 
+#[cfg(test)]
+mod codec_tests;
 #[cfg(test)]
 mod frame_tests;
 #[cfg(test)]

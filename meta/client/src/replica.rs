@@ -1,7 +1,7 @@
 //! The pure part of watching: a catalog that follows a stream of events. No I/O.
 
-use crate::{frame, rpc::WatchEvent};
-use shardline_model::{catalog::Catalog, id::Epoch};
+use crate::{codec::Message, frame, rpc::WatchEvent};
+use shardline_model::{catalog::Catalog, id::Epoch, version::ClusterVersion};
 use std::sync::Arc;
 
 /// A catalog that follows the service's.
@@ -55,7 +55,9 @@ impl Replica {
     /// Takes one event.
     pub(crate) fn step(&mut self, event: WatchEvent) -> Result<Step, Gap> {
         match event {
-            WatchEvent::Snapshot { part, remaining_bytes } => self.part(&part, remaining_bytes),
+            WatchEvent::Snapshot { part, remaining_bytes, version } => {
+                self.part(&part, remaining_bytes, version)
+            }
             WatchEvent::Change { epoch, change } => {
                 let gap = || Gap::Epoch { have: self.epoch(), got: epoch };
                 let old = self.catalog.as_ref().ok_or_else(gap)?;
@@ -73,7 +75,12 @@ impl Replica {
         }
     }
 
-    fn part(&mut self, part: &[u8], remaining_bytes: u64) -> Result<Step, Gap> {
+    fn part(
+        &mut self,
+        part: &[u8],
+        remaining_bytes: u64,
+        version: ClusterVersion,
+    ) -> Result<Step, Gap> {
         let bytes = (self.parts.len() as u64 + part.len() as u64).saturating_add(remaining_bytes);
         if bytes > frame::SNAPSHOT_BYTES_MAX {
             return Err(Gap::TooLong { bytes });
@@ -83,7 +90,7 @@ impl Replica {
             return Ok(Step::Unchanged);
         }
         let whole = std::mem::take(&mut self.parts);
-        let catalog = frame::decode::<Catalog>(&whole)
+        let catalog = Catalog::decode(version, &whole)
             .map_err(|error| Gap::Undecodable { reason: crate::caller::error_chain(&error) })?;
         Ok(self.advance(catalog))
     }

@@ -1,11 +1,12 @@
 //! The replica follows a stream exactly or says that it has a gap.
 
 use crate::{
+    codec::Message,
     frame::SNAPSHOT_BYTES_MAX,
     replica::{Gap, Replica, Step},
     rpc::WatchEvent,
 };
-use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
+use shardline_model::{catalog::Catalog, change::Change, id::Epoch, version::ClusterVersion};
 use std::sync::Arc;
 
 fn catalog(epoch: u64) -> Catalog {
@@ -19,11 +20,15 @@ fn change(epoch: u64, name: &str) -> WatchEvent {
 
 /// Feeds a snapshot in parts of `part_bytes`.
 fn feed(replica: &mut Replica, catalog: &Catalog, part_bytes: usize) {
-    let encoded = postcard::to_stdvec(catalog).unwrap();
+    let encoded = catalog.encode().unwrap().bytes;
     let mut remaining_bytes = encoded.len() as u64;
     for part in encoded.chunks(part_bytes) {
         remaining_bytes -= part.len() as u64;
-        let event = WatchEvent::Snapshot { part: part.to_vec(), remaining_bytes };
+        let event = WatchEvent::Snapshot {
+            part: part.to_vec(),
+            remaining_bytes,
+            version: ClusterVersion::FIRST,
+        };
         let step = replica.step(event).unwrap();
         assert_eq!(matches!(step, Step::Advanced(_)), remaining_bytes == 0);
     }
@@ -64,7 +69,11 @@ fn a_gap_is_never_stepped_over() {
 #[test]
 fn parts_of_a_broken_stream_are_not_mixed_with_the_next() {
     let mut replica = Replica::default();
-    let half = WatchEvent::Snapshot { part: vec![1, 2, 3], remaining_bytes: 10 };
+    let half = WatchEvent::Snapshot {
+        part: vec![1, 2, 3],
+        remaining_bytes: 10,
+        version: ClusterVersion::FIRST,
+    };
     assert!(matches!(replica.step(half), Ok(Step::Unchanged)));
     replica.restart();
     feed(&mut replica, &catalog(9), 64);
@@ -75,9 +84,14 @@ fn parts_of_a_broken_stream_are_not_mixed_with_the_next() {
 fn an_endless_or_unreadable_snapshot_is_refused() {
     let mut replica = Replica::default();
     for remaining_bytes in [SNAPSHOT_BYTES_MAX, u64::MAX] {
-        let event = WatchEvent::Snapshot { part: vec![0], remaining_bytes };
+        let event =
+            WatchEvent::Snapshot { part: vec![0], remaining_bytes, version: ClusterVersion::FIRST };
         assert!(matches!(replica.step(event), Err(Gap::TooLong { .. })));
     }
-    let event = WatchEvent::Snapshot { part: vec![0xff; 30], remaining_bytes: 0 };
+    let event = WatchEvent::Snapshot {
+        part: vec![0xff; 30],
+        remaining_bytes: 0,
+        version: ClusterVersion::FIRST,
+    };
     assert!(matches!(replica.step(event), Err(Gap::Undecodable { .. })));
 }

@@ -1,11 +1,12 @@
-//! What clients and the metadata service say to each other. Bodies are postcard; framing
-//! and caps are in [`crate::frame`].
+//! What clients and the metadata service say to each other. [`crate::codec`] encodes it;
+//! framing and caps are in [`crate::frame`].
 
 use serde::{Deserialize, Serialize};
 use shardline_model::{
     catalog::Catalog,
     change::{Applied, Change, ChangeError},
     id::{Epoch, Incarnation, ProxyId, TableId},
+    version::{ClusterVersion, Since},
 };
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -393,6 +394,9 @@ pub enum WatchEvent {
         part: Vec<u8>,
         /// How many bytes follow in later parts.
         remaining_bytes: u64,
+        /// The version in which the catalog is encoded.
+        #[serde(default, with = "Since::<2>")]
+        version: ClusterVersion,
     },
     /// The change that made this epoch from the one before it.
     Change {

@@ -1,17 +1,27 @@
-//! Connections of the service's one port: TCP, TLS when configured, then eight bytes that
-//! say which protocol follows, then frames.
+//! Connections of the service's one port: TCP, TLS when configured, a handshake, then frames.
+//!
+//! | protocol | the client sends                         | the node answers                     |
+//! |----------|------------------------------------------|--------------------------------------|
+//! | 1        | `SLMETA`, 1, channel                     | nothing                              |
+//! | 2        | `SLMETA`, 2, channel, its newest version | its newest version, the cluster's    |
+//!
+//! Versions are cluster versions, 4 bytes little-endian. A node of the first release closes a
+//! connection of protocol 2; the client then connects again with protocol 1.
 
 use crate::frame::FrameStream;
 use rustls_pki_types::ServerName;
-use std::time::Duration;
+use shardline_model::version::{ClusterVersion, NewerFormat};
+use std::{io, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// The first bytes of a connection, before the [`Channel`]'s number: name and version.
-const PREFACE: [u8; 7] = *b"SLMETA\x01";
+/// The first bytes of a connection, before the protocol's number and the [`Channel`]'s.
+const MAGIC: [u8; 6] = *b"SLMETA";
+const UNVERSIONED_PROTOCOL: u8 = 1;
+const PROTOCOL: u8 = 2;
 
 /// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +65,9 @@ pub enum TransportError {
         /// The endpoint.
         endpoint: String,
     },
+    /// The cluster or the peer is newer than this build.
+    #[error(transparent)]
+    Newer(#[from] NewerFormat),
     /// The peer's first bytes are not ours, or the TLS handshake failed.
     #[error("cannot accept a connection from {peer}: {reason}")]
     Accept {
@@ -86,6 +99,25 @@ async fn connect_unbounded(
     tls: Option<&TlsConnector>,
     channel: Channel,
 ) -> Result<Frames, TransportError> {
+    let ours = ClusterVersion::CURRENT.0;
+    let hello = [&MAGIC[..], &[PROTOCOL, channel.number()], &ours.to_le_bytes()].concat();
+    let mut stream = open(endpoint, tls, &hello).await?;
+    let answer =
+        async { io::Result::Ok([stream.read_u32_le().await?, stream.read_u32_le().await?]) };
+    let Ok([peer, cluster]) = answer.await else {
+        let hello = [&MAGIC[..], &[UNVERSIONED_PROTOCOL, channel.number()]].concat();
+        return Ok(FrameStream::new(open(endpoint, tls, &hello).await?, ClusterVersion::FIRST));
+    };
+    NewerFormat::check(format_args!("the metadata service at {endpoint}"), cluster, ours)?;
+    Ok(FrameStream::new(stream, ClusterVersion(peer)))
+}
+
+/// Connects, and sends `hello`.
+async fn open(
+    endpoint: &str,
+    tls: Option<&TlsConnector>,
+    hello: &[u8],
+) -> Result<Box<dyn Transport>, TransportError> {
     let failed = |source| TransportError::Connect { endpoint: endpoint.to_owned(), source };
     let tcp = TcpStream::connect(endpoint).await.map_err(failed)?;
     tcp.set_nodelay(true).map_err(failed)?;
@@ -95,43 +127,57 @@ async fn connect_unbounded(
             Box::new(connector.connect(server_name(endpoint)?, tcp).await.map_err(failed)?)
         }
     };
-    let mut preface = [0; PREFACE.len() + 1];
-    preface[..PREFACE.len()].copy_from_slice(&PREFACE);
-    preface[PREFACE.len()] = channel.number();
-    stream.write_all(&preface).await.map_err(failed)?;
+    stream.write_all(hello).await.map_err(failed)?;
     stream.flush().await.map_err(failed)?;
-    Ok(FrameStream::new(stream))
+    Ok(stream)
 }
 
-/// Takes the listening side of a fresh connection, within `limit`.
+/// Takes the listening side of a fresh connection, within `limit`. `cluster` is the cluster's
+/// version, which a client that is too old reports to its user.
 pub async fn accept(
     tcp: TcpStream,
     tls: Option<&TlsAcceptor>,
+    cluster: ClusterVersion,
     limit: Duration,
 ) -> Result<(Channel, Frames), TransportError> {
     let peer = tcp.peer_addr().map_or_else(|_| "a closed peer".to_owned(), |it| it.to_string());
-    let failed = |reason: String| TransportError::Accept { peer: peer.clone(), reason };
     let accepting = async {
         tcp.set_nodelay(true)?;
         let mut stream: Box<dyn Transport> = match tls {
             None => Box::new(tcp),
             Some(acceptor) => Box::new(acceptor.accept(tcp).await?),
         };
-        let mut preface = [0; PREFACE.len() + 1];
-        stream.read_exact(&mut preface).await?;
-        Ok::<_, std::io::Error>((preface, stream))
+        let (channel, version) = answer_hello(&mut stream, cluster).await?;
+        io::Result::Ok((channel, FrameStream::new(stream, version)))
     };
-    let (preface, stream) = match tokio::time::timeout(limit, accepting).await {
-        Ok(Ok(accepted)) => accepted,
-        Ok(Err(error)) => return Err(failed(error.to_string())),
-        Err(_) => return Err(failed(format!("nothing said within {} ms", limit.as_millis()))),
+    let reason = match tokio::time::timeout(limit, accepting).await {
+        Ok(Ok(accepted)) => return Ok(accepted),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("nothing said within {} ms", limit.as_millis()),
     };
-    let channel = preface
-        .strip_prefix(&PREFACE)
-        .and_then(|rest| rest.first())
-        .and_then(|&number| Channel::of_number(number))
-        .ok_or_else(|| failed(format!("its first bytes are {}", preface.escape_ascii())))?;
-    Ok((channel, FrameStream::new(stream)))
+    Err(TransportError::Accept { peer, reason })
+}
+
+/// Reads a client's hello and answers it. Returns the channel and the client's newest version.
+async fn answer_hello(
+    stream: &mut Box<dyn Transport>,
+    cluster: ClusterVersion,
+) -> io::Result<(Channel, ClusterVersion)> {
+    let mut hello = [0; MAGIC.len() + 2];
+    stream.read_exact(&mut hello).await?;
+    let foreign = || io::Error::other(format!("its first bytes are {}", hello.escape_ascii()));
+    let Some(&[protocol, channel]) = hello.strip_prefix(&MAGIC) else { return Err(foreign()) };
+    NewerFormat::check("its protocol", protocol.into(), PROTOCOL.into())
+        .map_err(io::Error::other)?;
+    let channel = Channel::of_number(channel).ok_or_else(foreign)?;
+    if protocol < PROTOCOL {
+        return Ok((channel, ClusterVersion::FIRST));
+    }
+    let version = ClusterVersion(stream.read_u32_le().await?);
+    let answer = [ClusterVersion::CURRENT, cluster].map(|version| version.0.to_le_bytes());
+    stream.write_all(answer.as_flattened()).await?;
+    stream.flush().await?;
+    Ok((channel, version))
 }
 
 fn server_name(endpoint: &str) -> Result<ServerName<'static>, TransportError> {

@@ -99,6 +99,7 @@ impl Catalog {
             Change::RenameTable { database, name, to_database, to_name } => {
                 self.rename_table(database, name, to_database, to_name)?;
             }
+            Change::FinalizeUpgrade(_, version) => self.version = self.version.max(*version),
             Change::SetRules(rules) => self.set_rules(rules)?,
             Change::PutUser(user) => self.put_user(user)?,
             Change::DropUser { name } => {

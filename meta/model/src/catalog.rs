@@ -17,6 +17,7 @@ use crate::{
     schema::SchemaChange,
     supervision::{Handover, Supervision},
     table_lock::{LockHolder, TableLock},
+    version::{ClusterVersion, Since},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -24,6 +25,9 @@ use std::{collections::BTreeMap, sync::Arc};
 /// One version of the whole catalog.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
+    /// The features and formats that the cluster may use.
+    #[serde(default, with = "Since::<2>")]
+    pub version: ClusterVersion,
     /// This version.
     pub epoch: Epoch,
     /// The cluster's name.

@@ -17,6 +17,7 @@ use crate::{
     schema::{NewSchemaChange, SchemaEnd, SchemaStage},
     supervision::{FailoverPolicy, HandoverKind, NoteKind},
     table_lock::{LockHolder, LockMode},
+    version::{ClusterVersion, Requires},
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
@@ -413,6 +414,8 @@ pub enum Change {
         /// The next number.
         next: u64,
     },
+    /// Raises the cluster version, unless it is that high already. It cannot be undone.
+    FinalizeUpgrade(Requires<2>, ClusterVersion),
 }
 
 impl Change {
@@ -438,6 +441,7 @@ impl Change {
                 kind == crate::function::KIND
             }
             Change::SetCluster { .. }
+            | Change::FinalizeUpgrade(..)
             | Change::AddShard { .. }
             | Change::JoinShard { .. }
             | Change::SetApart { .. }

@@ -39,5 +39,6 @@ pub mod table_lock;
 mod temporal;
 mod uuid;
 mod validate;
+pub mod version;
 mod weights;
 pub mod zone;

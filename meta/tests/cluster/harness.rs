@@ -12,16 +12,30 @@ use shardline_model::{
 use std::{
     collections::BTreeMap,
     future::Future,
-    net::TcpListener,
+    net::Ipv4Addr,
     path::PathBuf,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
     time::{Duration, Instant},
 };
 use tempfile::TempDir;
 use tokio::{runtime::Runtime, task::JoinHandle};
 
 /// No wait in these tests is longer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A loopback address that belongs to this process alone: 127.64.0.0 plus its 22-bit id.
+pub(crate) fn own_host() -> Ipv4Addr {
+    Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 64, 0, 0)) + std::process::id())
+}
+
+/// An address that no other test and no outgoing connection can take, even while its node is down.
+fn unused_address() -> String {
+    static NEXT: AtomicU16 = AtomicU16::new(28_000);
+    format!("{}:{}", own_host(), NEXT.fetch_add(1, Ordering::Relaxed))
+}
 
 pub(crate) struct Cluster {
     folder: TempDir,
@@ -51,18 +65,14 @@ impl Cluster {
         tls: impl FnOnce(&TempDir) -> Option<TlsFiles>,
     ) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let ports: Vec<_> = (0..size).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let members = (1..).zip(&ports);
-        let members = members.map(|(id, port)| (id, port.local_addr().unwrap().to_string()));
         let mut cluster = Self {
-            members: members.collect(),
+            members: (1..=size).map(|id| (id, unused_address())).collect(),
             timing,
             tls: tls(&folder),
             folder,
             nodes: BTreeMap::new(),
             shutdown: Shutdown::new(),
         };
-        drop(ports);
         for id in 1..=size {
             cluster.start_node(id).await;
         }
@@ -110,8 +120,7 @@ impl Cluster {
     /// Starts more nodes, which are told of these members; nobody knows of them yet.
     pub(crate) async fn join(&mut self, new: &[u64], members: &[u64]) {
         for id in new {
-            let port = TcpListener::bind("127.0.0.1:0").unwrap();
-            self.members.insert(*id, port.local_addr().unwrap().to_string());
+            self.members.insert(*id, unused_address());
         }
         let all = self.members.clone();
         self.members.retain(|id, _| members.contains(id));

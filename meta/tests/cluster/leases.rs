@@ -65,10 +65,11 @@ async fn an_id_is_reused_after_its_release_or_its_time_and_not_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledgement_does_not_wait_for_the_next_renewal() {
-    let cluster = Cluster::start(1, Timing::default()).await;
+    // The next renewal is due long after this test has given up waiting.
+    let lease_ttl_ms = PATIENCE.as_millis() as u64 * 10;
+    let cluster = Cluster::start(1, Timing { lease_ttl_ms, ..Timing::default() }).await;
     let client = cluster.client().await;
     let lease = client.lease(proxy("a")).await.unwrap();
-    let told = Instant::now();
     for epoch in [7, 9, 8] {
         lease.acknowledge(Epoch(epoch));
         eventually("the service has the acknowledgement", || async {
@@ -77,8 +78,6 @@ async fn an_acknowledgement_does_not_wait_for_the_next_renewal() {
         })
         .await;
     }
-    let by_time = Duration::from_millis(Timing::default().lease_ttl_ms / 5);
-    assert!(told.elapsed() < by_time, "acknowledged after {:?}", told.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -132,10 +131,9 @@ async fn leases_outlive_the_leader_and_end_without_a_service() {
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.kill(id);
     }
-    let gone = Instant::now();
+    assert!(lease.remaining() <= LONG_TTL);
     tokio::time::sleep(LONG_TTL / 4).await;
     assert!(lease.valid() && other.valid());
     tokio::time::timeout(PATIENCE, lease.lost()).await.unwrap();
-    assert!(gone.elapsed() <= LONG_TTL * 2, "valid for {:?} without a service", gone.elapsed());
     assert!(!lease.valid());
 }

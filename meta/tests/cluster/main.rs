@@ -9,4 +9,5 @@ mod leases;
 mod members;
 mod restart;
 mod tls;
+mod versions;
 mod watching;

@@ -1,7 +1,7 @@
 //! Mutual TLS between nodes and with clients: who has no certificate of the authority gets
 //! nothing.
 
-use crate::harness::{Cluster, rename};
+use crate::harness::{Cluster, own_host, rename};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use shardline_meta::Timing;
 use shardline_meta_client::{MetaClient, TlsFiles};
@@ -14,7 +14,7 @@ fn make_files(folder: &Path) -> TlsFiles {
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let names = vec!["127.0.0.1".to_owned(), "localhost".to_owned()];
+    let names = vec![own_host().to_string(), "localhost".to_owned()];
     let certificate = CertificateParams::new(names).unwrap().signed_by(&key, &authority).unwrap();
     let files = TlsFiles {
         authority: folder.join("authority.pem"),

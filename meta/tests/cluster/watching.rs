@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, rename};
 use shardline_meta::Timing;
 use shardline_meta_client::{
-    frame,
+    codec::Message,
     rpc::{Request, WatchEvent},
     transport::{self, Channel, Frames},
 };
@@ -27,10 +27,10 @@ async fn a_watcher_sees_each_epoch_in_order_and_resumes_where_it_was() {
     let cluster = Cluster::start(1, Timing::default()).await;
     let client = cluster.client().await;
     let mut frames = watch(&cluster.members[&1], None).await;
-    let WatchEvent::Snapshot { part, remaining_bytes: 0 } = next(&mut frames).await else {
+    let WatchEvent::Snapshot { part, remaining_bytes: 0, version } = next(&mut frames).await else {
         panic!("the first event is not a whole snapshot");
     };
-    assert_eq!(frame::decode::<Catalog>(&part).unwrap(), *client.catalog());
+    assert_eq!(Catalog::decode(version, &part).unwrap(), *client.catalog());
 
     let mut mirror = Catalog::clone(&client.catalog());
     for number in 0..50 {

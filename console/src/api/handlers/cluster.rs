@@ -1,5 +1,6 @@
 //! The cluster as a whole, its servers, proxies, metadata nodes, databases and tables.
 
+use super::Empty;
 use crate::{
     api::{
         call::{Call, Reply},
@@ -13,6 +14,7 @@ use crate::{
         heat::HeatView,
         streams::StreamView,
         tables::{DatabaseView, TableView},
+        upgrade::ClusterVersionView,
         view::Listing,
     },
 };
@@ -21,6 +23,7 @@ use shardline_proxy::stats::SAMPLED_MINUTES;
 use std::sync::Arc;
 
 const READ: Rule = Rule::Any(&[Scope::Read]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
 /// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
@@ -28,6 +31,14 @@ pub(super) fn table() -> Vec<Endpoint> {
         Endpoint::get::<ClusterView, _>("getCluster", "/cluster", READ, cluster)
             .cli("cluster show")
             .does("What is up, and one sentence about it"),
+        Endpoint::post::<Empty, ClusterVersionView, _>(
+            "finalizeUpgrade",
+            "/cluster:finalize",
+            CHANGE,
+            finalize,
+        )
+        .cli("cluster finalize")
+        .does("Raises the cluster version when every metadata node and proxy is upgraded"),
         Endpoint::get::<Listing<ServerView>, _>("listServers", "/servers", READ, servers)
             .cli("cluster servers")
             .does("The servers of all shards"),
@@ -79,6 +90,11 @@ pub(super) fn table() -> Vec<Endpoint> {
 
 async fn cluster(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(&call.operations().cluster().await)
+}
+
+async fn finalize(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    Reply::of(&call.operations().finalize_upgrade().await?)
 }
 
 async fn servers(call: Arc<Call>) -> Result<Reply, OperationError> {

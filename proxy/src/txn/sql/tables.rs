@@ -68,3 +68,14 @@ const LOCK_WAITS: &[&str] = &[
          PRIMARY KEY (incarnation, number)) ENGINE=InnoDB",
     "INSERT IGNORE INTO _shardline.schema_version VALUES (2)",
 ];
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_tables_do_not_change_without_a_new_version() {
+        for (version, statements) in (1..).zip(super::SETUP) {
+            let layout = statements.join("\n") + "\n";
+            shardline_formats::layout::check("transaction-tables", version, &layout);
+        }
+    }
+}

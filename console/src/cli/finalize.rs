@@ -1,0 +1,39 @@
+//! `shardline cluster finalize`.
+
+use super::{
+    arguments::Output, consent, deploy_arguments::FinalizeArguments, job, shard::client_of,
+};
+use crate::{
+    api::handlers::Empty,
+    exit::Failure,
+    operations::{cluster::ClusterView, upgrade::ClusterVersionView},
+};
+
+/// Raises the cluster version, after the operator has confirmed that rollback ends here.
+pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {
+    let api = client_of(&arguments.api.place)?;
+    let cluster: ClusterView = api.get("/api/v1/cluster").await?;
+    let mut version = cluster.cluster_version;
+    let is_pending = version.active < version.supported;
+    if is_pending && !arguments.consent.dry_run {
+        let what = format!(
+            "raise the cluster version from {} to {}, which cannot be rolled back",
+            version.active, version.supported
+        );
+        consent::ask(&what, &cluster.name, arguments.consent)?;
+        version = api.post("/api/v1/cluster:finalize", &Empty {}).await?;
+    }
+    match arguments.api.output {
+        Output::Json => job::print_json(&version)?,
+        Output::Table => println!("{}", outcome(version)),
+    }
+    Ok(())
+}
+
+fn outcome(version: ClusterVersionView) -> String {
+    let ClusterVersionView { active, supported } = version;
+    match active < supported {
+        true => format!("would raise the cluster version from {active} to {supported}"),
+        false => format!("✓ the cluster is at version {active}"),
+    }
+}

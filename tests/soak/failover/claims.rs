@@ -1,0 +1,112 @@
+//! Supervisors that stand still or die in the middle of a deed, and operators who get in each other's way. The test is
+//! such a supervisor: it claims servers by the same code.
+
+use crate::failover::{
+    faults::signal,
+    world::{Server, World},
+};
+use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
+use shardline_base::Shutdown;
+use shardline_console::supervisor::{
+    SupervisorError,
+    claim::{Claim, Premise},
+    member::Member,
+    provision::empty,
+};
+use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_rebalancer::driver::Account;
+use shardline_tests::{
+    wait,
+    witness::{Clients, Place},
+};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn premise(world: &World) -> Result<Premise> {
+    let catalog = world.cluster.catalog().await?;
+    Ok(Premise::new(catalog.shard_named("s1").context("the shard")?, None))
+}
+
+async fn claim(world: &World, server: &Server, premise: &Premise) -> Result<Claim> {
+    let password = std::fs::read_to_string(world.cluster.dir().join("backend.password"))?;
+    let account =
+        Account { user: "shardline".to_owned(), password: password.trim().to_owned(), roots: None };
+    let config = ClientConfig::new(world.cluster.run_file()?.meta);
+    let meta = MetaClient::connect(config, &Shutdown::new()).await?;
+    let claim = Claim::new(Member::new(server.address.clone(), account), premise, &meta).await;
+    meta.stop().await;
+    Ok(claim?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_supervisor_that_wakes_late_does_no_harm() -> Result<()> {
+    let world = World::start(2).await?;
+    let clients = Clients::start(&world.options());
+    for is_planned in [false, true] {
+        world.settled().await?;
+        let (before, servers) = (premise(&world).await?, world.servers("s1").await?);
+        // It stands still with the majority's word in its hands.
+        let mut claims = Vec::new();
+        for replica in &servers[1..] {
+            claims.push(claim(&world, replica, &before).await?);
+        }
+        let old = &servers[0];
+        if is_planned {
+            world.switch_over("s1").await?;
+        } else {
+            let pid = world.pid(old)?;
+            signal(pid, Signal::STOP)?;
+            clients.success_after(Place::One, Instant::now(), PATIENCE).await?;
+            signal(pid, Signal::CONT)?;
+        }
+        world.healthy().await?;
+        for mut claim in claims {
+            ensure!(claim.follow(&old.address, true).await.is_err(), "it follows the old primary");
+            ensure!(empty(&mut claim).await.is_err(), "it was emptied");
+        }
+        // Or it stood still before it asked.
+        let late = claim(&world, &world.primary("s1").await?, &before).await.err();
+        let late = late.context("the new primary was claimed by the old catalog")?;
+        ensure!(matches!(late.downcast_ref(), Some(SupervisorError::Moved(_))), "{late}");
+    }
+    world.check(&clients.finish().await?).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_whose_copy_was_broken_off_is_made_anew() -> Result<()> {
+    let world = World::start(2).await?;
+    // Nobody writes, so that no replica stumbles over what it lacks.
+    wait::until("a replica is emptied", PATIENCE, || async {
+        world.settled().await?;
+        let replica = world.servers("s1").await?.pop().context("a replica")?;
+        Ok(empty(&mut claim(&world, &replica, &premise(&world).await?).await?).await?)
+    })
+    .await?;
+    world.journal_says("which the primary lacks").await?;
+    world.healthy().await?;
+    wait::until("it has everything", PATIENCE, || world.equal()).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_added_during_switchovers_makes_no_second_primary() -> Result<()> {
+    let world = World::start(1).await?;
+    world.healthy().await?;
+    let clients = Clients::start(&world.options());
+    let switched = async {
+        for _ in 0..6 {
+            // It is refused too, when the other one is faster.
+            drop(world.switch_over("s1").await);
+        }
+    };
+    let (added, ()) = tokio::join!(world.command(&["add-replica", "s1", "--local"]), switched);
+    if let Err(error) = added {
+        println!("{error}");
+        world.healthy().await?;
+        world.command(&["add-replica", "s1", "--local"]).await?;
+    }
+    world.healthy().await?;
+    ensure!(world.servers("s1").await?.len() == 3, "{}", world.journal().await?);
+    world.check(&clients.finish().await?).await
+}

@@ -1,0 +1,68 @@
+//! A replica whose server somebody else runs: it joins with nothing, and gets a copy when it has gone its own way.
+
+use crate::failover::world::World;
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, OptsBuilder};
+use shardline_console::local::settings::ServerTuning;
+use shardline_tests::{server, sql, wait};
+use std::{fs, time::Duration};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// As the servers of a group begin.
+const OF_A_GROUP: [&str; 4] = [
+    "--read-only=ON",
+    "--rpl-semi-sync-master-enabled=ON",
+    "--rpl-semi-sync-master-timeout=4294967295",
+    "--rpl-semi-sync-master-wait-no-slave=ON",
+];
+
+async fn has(connection: &mut Conn, clients: &str) -> Result<()> {
+    let all = "SELECT GROUP_CONCAT(client ORDER BY client) FROM f.entry";
+    let found = sql::value(connection, all).await?;
+    ensure!(found == clients, "it has {found}, not {clients}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_others_run_gets_a_copy() -> Result<()> {
+    let named = std::env::var_os("SHARDLINE_MARIADBD");
+    ensure!(named.is_none(), "use SHARDLINE_TEST_SERVER: both servers must be of one kind");
+    let world = World::start(0).await?;
+    let options = OF_A_GROUP.map(str::to_owned).to_vec();
+    let tuning = ServerTuning { buffer_pool_mib: 32, options, ..ServerTuning::default() };
+    let server = server::Server::start_with(tuning, 777).await?;
+    let password = fs::read_to_string(world.cluster.dir().join("backend.password"))?;
+    let mut own = server.connect().await?;
+    let account = format!("'shardline'@'127.0.0.1' IDENTIFIED BY '{}'", password.trim());
+    let made = [
+        "SET SESSION sql_log_bin = 0".to_owned(),
+        format!("CREATE OR REPLACE USER {account}"),
+        "GRANT ALL ON *.* TO 'shardline'@'127.0.0.1' WITH GRANT OPTION".to_owned(),
+    ];
+    sql::run(&mut own, &made).await?;
+    let mut client = world.cluster.connect().await?;
+    sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 1, 1)"]).await?;
+    let port = server.port();
+    world.command(&["add-replica", "s1", "--server", &format!("127.0.0.1:{port}")]).await?;
+    sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 2, 1)"]).await?;
+    let login = || {
+        let options = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(port);
+        sql::connect(
+            options.prefer_socket(false).user(Some("shardline")).pass(Some(password.trim())),
+        )
+    };
+    wait::until("it follows", PATIENCE, || async { has(&mut login().await?, "1,2").await }).await?;
+
+    let strange = [
+        "STOP SLAVE",
+        "SET GLOBAL gtid_strict_mode = OFF",
+        "SET GLOBAL rpl_semi_sync_master_enabled = OFF",
+        "INSERT INTO f.entry VALUES (1, 3000, 1)",
+    ];
+    sql::run(&mut login().await?, &strange).await?;
+    world.journal_says("has a copy of the primary").await?;
+    sql::run(&mut client, &["INSERT INTO f.entry VALUES (1, 3, 1)"]).await?;
+    wait::until("it follows again", PATIENCE, || async { has(&mut login().await?, "1,2,3").await })
+        .await
+        .context(world.journal().await?)
+}

@@ -1,0 +1,8 @@
+//! Soak tests: whole clusters under load while servers, processes and links fail.
+
+mod bank;
+mod deploy;
+mod failover;
+mod isolation;
+mod redistribution;
+mod upgrade;

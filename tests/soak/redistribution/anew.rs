@@ -1,0 +1,41 @@
+//! Whole tables are spread anew, there and back and for good, under clients that check every answer.
+
+use crate::redistribution::{
+    client::{Clients, Weather},
+    steady::{config, nightly, noticed_nothing},
+    world::{Kind, World},
+};
+use anyhow::Result;
+use std::time::Instant;
+
+/// Other keys, other functions and other kinds, each from the one before. No key is that of rows of several
+/// clients: transactions over shards lock keys, and would be in each other's way.
+const CLAUSES: [&str; 4] = [
+    "SHARD BY HASH (k, id)",
+    "SHARD BY RANGE (k) (VALUES LESS THAN (20) ON s2, VALUES LESS THAN (70) ON s3, VALUES LESS THAN (MAXVALUE) ON s1)",
+    "SINGLE ON s3",
+    "SHARD BY HASH (k)",
+];
+
+async fn spread(world: &World, clients: &Clients) -> Result<()> {
+    let until = Instant::now() + nightly().unwrap_or_default();
+    loop {
+        for clause in CLAUSES {
+            let alter = || world.jobs.alter(&world.cluster, "d.account", clause);
+            world.jobs.there_and_back(alter().await?).await?;
+            world.jobs.for_good(alter().await?).await?;
+        }
+        if Instant::now() >= until || clients.ended() {
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_spread_anew_there_and_back_and_for_good() -> Result<()> {
+    let world = World::start(Kind::Hash, config()).await?;
+    let clients = Clients::start(&world.cluster, Weather::Calm);
+    let moved = spread(&world, &clients).await;
+    noticed_nothing(&world, "anew", clients, moved).await?;
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! A `shardline up` directory that the real released build has used, opened by this build.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use shardline_model::version::ClusterVersion;
+use shardline_tests::{UpCluster, process, released};
+use std::{path::Path, process::Stdio};
+
+/// Runs a command of one build on the cluster; whether it succeeded, and what it printed.
+async fn attempt(program: &Path, cluster: &UpCluster, words: &[&str]) -> Result<(bool, String)> {
+    let mut command = tokio::process::Command::new(program);
+    command.args(words).env("SHARDLINE_DIR", cluster.dir()).stdin(Stdio::null());
+    let output = command.kill_on_drop(true).output().await?;
+    let printed = if output.status.success() { output.stdout } else { output.stderr };
+    Ok((output.status.success(), String::from_utf8(printed)?))
+}
+
+async fn json(program: &Path, cluster: &UpCluster, words: &[&str]) -> Result<Value> {
+    let (succeeded, printed) =
+        attempt(program, cluster, &[words, &["-o", "json"]].concat()).await?;
+    ensure!(succeeded, "{words:?}: {printed}");
+    serde_json::from_str(&printed).context(printed)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()> {
+    let (old, new) = (released::program()?, process::shardline()?);
+    let mut cluster =
+        UpCluster::start_program(&old, &[], Some(released::CLUSTER_YAML), &[]).await?;
+    let mut client = cluster.connect().await?;
+    released::create_bank(&mut client).await?;
+    let backup = json(&old, &cluster, &["backup", "create"]).await?;
+    json(&old, &cluster, &["shard", "add", "s3", "--local"]).await?;
+    let before = cluster.catalog().await?;
+    let plan = cluster.dir().join("backups/plan.json").display().to_string();
+    json(&old, &cluster, &["rebalance", "plan", "--all", "--out", &plan]).await?;
+    let job = json(&old, &cluster, &["rebalance", "start", &plan, "--until", "moved"]).await?;
+    // These rows are on the new owner, and a rollback must carry them back.
+    shardline_tests::sql::run(&mut client, &["UPDATE bank.account SET balance = balance * 2"])
+        .await?;
+    let checksums = released::checksums(&mut client).await?;
+    let moved = cluster.catalog().await?;
+    ensure!(moved.version == ClusterVersion::FIRST && moved.groups != before.groups);
+    cluster.process().kill().await?;
+
+    cluster.restart(&[]).await?;
+    ensure!(cluster.catalog().await?.version == ClusterVersion::CURRENT, "`up` has not finalized");
+    ensure!(released::checksums(&mut cluster.connect().await?).await? == checksums);
+    let id = backup["id"].as_str().context("the backup's name")?;
+    json(&new, &cluster, &["backup", "verify", id]).await?;
+    json(&new, &cluster, &["rebalance", "rollback", &job["id"].to_string(), "--yes"]).await?;
+    shardline_tests::wait::until("it is rolled back", shardline_tests::timing::HANG, || async {
+        let catalog = cluster.catalog().await?;
+        ensure!(catalog.moves.is_empty(), "{} moves are open", catalog.moves.len());
+        Ok(())
+    })
+    .await?;
+    ensure!(released::checksums(&mut cluster.connect().await?).await? == checksums);
+    let on_s3 = "SELECT COUNT(*) FROM bank.account";
+    ensure!(
+        shardline_tests::sql::value(&mut cluster.connect_shard("s3").await?, on_s3).await? == "0"
+    );
+
+    // The released build must not open the finalized directory as an empty one.
+    cluster.stop().await?;
+    let refused =
+        tokio::time::timeout(shardline_tests::timing::HANG, attempt(&old, &cluster, &["up"]));
+    let (started, printed) = refused.await.context("the released build runs")??;
+    ensure!(!started && printed.contains("metadata log"), "{printed}");
+    cluster.restart(&[]).await?;
+    ensure!(released::checksums(&mut cluster.connect().await?).await? == checksums);
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! The generator behind the simulator and the fault schedules: splitmix64, from a seed.
+
+/// A seeded generator.
+#[derive(Debug)]
+pub struct Random(u64);
+
+impl Random {
+    /// Creates a generator; equal seeds give equal sequences.
+    pub fn new(seed: u64) -> Self {
+        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
+    }
+
+    /// Returns the next number.
+    #[expect(clippy::should_implement_trait, reason = "the sequence never ends")]
+    pub fn next(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mut z = self.0;
+        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        z ^ (z >> 31)
+    }
+
+    /// In `0..end`.
+    pub fn below(&mut self, end: u64) -> u64 {
+        self.next() % end.max(1)
+    }
+
+    /// In `from..to`.
+    pub fn between(&mut self, from: u64, to: u64) -> u64 {
+        from + self.below(to - from)
+    }
+
+    /// True so many times in a thousand.
+    pub fn per_mille(&mut self, chance: u64) -> bool {
+        self.below(1_000) < chance
+    }
+}

@@ -1,0 +1,73 @@
+//! The statements of all files, away from their own tables. Each is planned, which must end with a plan or an error. Most name
+//! tables `t1`, `t2` and columns `a`, `b`: the queries that a server takes over such tables are compared, so that a table, a key or
+//! a condition that was misread shows as other rows.
+
+use super::{Lost, OTHERWISE, check, files, script};
+use crate::differential::{
+    answer::{self, Statement},
+    pair::{Bench, Seen},
+};
+use anyhow::{Context, Result};
+use shardline_tests::random::Random;
+use std::collections::BTreeSet;
+
+/// The tables, and how they are spread.
+const TABLES: [(&str, &str); 4] = [
+    ("t1", "SHARD BY HASH (a)"),
+    ("t2", "SHARD BY HASH (a) COLOCATE (t1)"),
+    ("t3", "SHARD BY HASH (b)"),
+    ("t4", "BROADCAST"),
+];
+/// What depends on the order of rows, on what other statements have left, or takes long.
+const OPEN: &[&str] = &[
+    "@",
+    "GROUP_CONCAT",
+    "AGG(",
+    "OVER",
+    "ROWNUM",
+    "FETCH",
+    "OFFSET",
+    "LIMIT",
+    "ENCRYPT",
+    "RANDOM_",
+    "SEQ_",
+    "RECURSIVE",
+    "_LOCK",
+];
+
+/// Runs one in `every` of them.
+pub(crate) async fn run(bench: &Bench, every: usize) -> Result<Seen> {
+    let (mut pair, mut random) = (bench.pair().await?, Random::new(1));
+    for (table, clause) in TABLES {
+        let columns = "pk INT, a INT, b INT, c INT, d INT, PRIMARY KEY (pk, a, b)";
+        let mut row = |pk| {
+            let [a, b, c, d] = [(); 4].map(|()| random.below(6));
+            format!("({pk}, {a}, {b}, NULLIF({c}, 5), {d})")
+        };
+        let rows: Vec<String> = (1..=9).map(&mut row).collect();
+        pair.set(&format!("CREATE TABLE {table} ({columns}) /*!999999 {clause} */")).await?;
+        pair.set(&format!("INSERT INTO {table} VALUES {}", rows.join(", "))).await?;
+    }
+    pair.set("SET sql_mode = 'ONLY_FULL_GROUP_BY', max_statement_time = 5").await?;
+    let mut texts = BTreeSet::new();
+    for path in files()?.into_values() {
+        texts.extend(script::all(&String::from_utf8_lossy(&std::fs::read(path)?)));
+    }
+    // With a semicolon the rest of it would be run.
+    texts.retain(|text| !text.contains(';'));
+    eprintln!("{} statements are planned", texts.len().div_ceil(every));
+    for text in texts.iter().step_by(every) {
+        let explain = Statement::text(format!("EXPLAIN SHARDING {text}"));
+        answer::run(&mut pair.sharded, &explain).await.with_context(|| text.clone())?;
+        let upper = text.to_uppercase();
+        let is_compared = ["SELECT", "(", "WITH"].iter().any(|word| upper.starts_with(word))
+            && TABLES.iter().any(|(table, _)| text.contains(table))
+            && !OTHERWISE.iter().chain(OPEN).any(|part| upper.contains(part));
+        if is_compared
+            && answer::run(&mut pair.plain, &Statement::text(&**text)).await?.error.is_none()
+        {
+            check(&mut pair, "any file", text, &mut Lost::default()).await?;
+        }
+    }
+    pair.close().await
+}

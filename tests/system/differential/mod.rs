@@ -1,0 +1,127 @@
+//! The same SQL on one server and through Shardline: equal rows, columns, counts, errors.
+//!
+//! `SHARDLINE_SEED` repeats a run, `SHARDLINE_STATEMENTS` sets its length, `SHARDLINE_COMPARE` after how
+//! many writes all tables are compared,
+//! `SHARDLINE_CASES` chooses files of hand-written cases, such as `write,views,write`,
+//! `SHARDLINE_EVERY=1` takes all statements of the servers' own tests and not one in four,
+//! `SHARDLINE_SHOWN` sets how many differences are shown,
+//! `SHARDLINE_DUMP` names a file for the SQL of the tables.
+
+mod value;
+
+mod answer;
+mod compare;
+mod pair;
+
+mod table;
+
+mod across;
+mod change;
+mod expression;
+mod query;
+mod select;
+
+mod cases;
+mod corpus;
+mod ids;
+mod reads;
+mod tpch;
+mod writes;
+
+use anyhow::{Result, ensure};
+use shardline_tests::random::{self, Random, number};
+
+/// Statements that a run generates unless told otherwise.
+const STATEMENTS: usize = 1_000;
+/// Rows of each table.
+const ROWS: i64 = 60;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_server_and_three_shards_answer_alike() -> Result<()> {
+    generated(3).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_server_and_one_shard_answer_alike() -> Result<()> {
+    generated(1).await
+}
+
+/// Random statements on random tables.
+async fn generated(shards: usize) -> Result<()> {
+    let seed = number("SHARDLINE_SEED", 1);
+    let count = usize::try_from(number("SHARDLINE_STATEMENTS", STATEMENTS as u64))?;
+    let bench = pair::Bench::start(shards).await?;
+    let mut random = Random::part(seed, 1);
+    let tables = table::tables(&mut random);
+    let mut pair = bench.pair().await?;
+    let mut dump = String::new();
+    for table in &tables {
+        dump += &format!("{};\n", bench.placed(table.create(true)));
+        shardline_tests::sql::run(&mut pair.plain, &[&table.create(false)]).await?;
+        shardline_tests::sql::run(&mut pair.sharded, &[&bench.placed(table.create(true))]).await?;
+        for insert in table.fill(&mut random, ROWS) {
+            pair.set(&insert).await?;
+            dump += &format!("{insert};\n");
+        }
+    }
+    pair.close().await?;
+    if let Some(path) = std::env::var_os("SHARDLINE_DUMP") {
+        std::fs::write(path, dump)?;
+    }
+    // Hand-written cases name shards.
+    let mut seen = if shards > 1 { cases::run(&bench).await? } else { pair::Seen::default() };
+    if count == 0 {
+        return judge("cases", &seen);
+    }
+    seen.add(reads::run(&bench, seed, count, &tables).await?);
+    seen.add(writes::run(&bench, seed, count / 3, &tables).await?);
+    seen.add(ids::run(&bench, seed, count / 10).await?);
+    if shards > 1 {
+        bench.check_itself(&mut seen).await?;
+    }
+    let names: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
+    writes::places(&bench, &names).await?;
+    judge(&format!("seed {seed}, {shards} shards"), &seen)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reports_over_everything_answer_alike() -> Result<()> {
+    let bench = pair::Bench::start(3).await?;
+    judge("TPC-H", &tpch::run(&bench).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_servers_own_tests_answer_alike() -> Result<()> {
+    let bench = pair::Bench::start(3).await?;
+    let mut seen = corpus::run(&bench).await?;
+    corpus::refusals::accept_known(&mut seen)?;
+    judge("the servers' own tests", &seen)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_statement_of_the_servers_own_tests_is_misread() -> Result<()> {
+    let bench = pair::Bench::start(3).await?;
+    let every = usize::try_from(number("SHARDLINE_EVERY", 4).max(1))?;
+    judge("queries of all files", &corpus::queries::run(&bench, every).await?)
+}
+
+/// Tells what was seen, and fails if anything was refused or differed.
+fn judge(what: &str, seen: &pair::Seen) -> Result<()> {
+    let shown = usize::try_from(number("SHARDLINE_SHOWN", 80))?;
+    for text in seen.differences.iter().take(shown) {
+        eprintln!("DIFFERENT {text}");
+    }
+    for text in seen.refusals.iter().take(20) {
+        eprintln!("REFUSED {text}");
+    }
+    eprintln!(
+        "{what}: {} statements, {} rows, {} errors, {} refusals, {} differences",
+        seen.statements,
+        seen.rows,
+        seen.errors,
+        seen.refusals.len(),
+        seen.differences.len()
+    );
+    ensure!(seen.differences.is_empty() && seen.refusals.is_empty(), "{what}: see above");
+    Ok(())
+}

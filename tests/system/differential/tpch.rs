@@ -1,0 +1,63 @@
+//! The 22 queries of TPC-H, with the tables spread in two ways.
+
+use crate::differential::{
+    answer::Statement,
+    number,
+    pair::{Bench, Seen},
+};
+use anyhow::Result;
+use shardline_tests::{
+    sql,
+    tpch::{self, Layout},
+};
+use std::time::{Duration, Instant};
+
+/// Some 12,000 line items.
+const SCALE: f64 = 0.002;
+
+pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
+    let scale = SCALE * number("SHARDLINE_TPCH", 1) as f64;
+    let mut seen = Seen::default();
+    for layout in [Layout::ByOrder, Layout::ByPart] {
+        let database = format!("tpch_{layout:?}").to_lowercase();
+        let mut pair = bench.pair().await?;
+        pair.both(&[&format!("CREATE DATABASE {database}"), &format!("USE {database}")]).await?;
+        for (plain, sharded) in
+            tpch::create(Layout::Plain, scale).iter().zip(tpch::create(layout, scale))
+        {
+            sql::run(&mut pair.plain, &[plain]).await?;
+            sql::run(&mut pair.sharded, &[&sharded]).await?;
+        }
+        for insert in tpch::fill(scale) {
+            pair.set(&insert).await?;
+        }
+        let mut took = [Duration::ZERO; 2];
+        for (number, query) in (1..).zip(tpch::queries()) {
+            let statement = Statement {
+                ordered: true,
+                strict: false,
+                origins: false,
+                ..Statement::text(query)
+            };
+            let rows = pair.seen.rows;
+            pair.check(&format!("{database} {number}"), &statement).await?;
+            let rows = pair.seen.rows - rows;
+            // What query 11 looks for is rarer in more data.
+            if rows == 0 && (scale <= SCALE || number != 11) {
+                pair.seen.differences.push(format!("{database} {number}: it says nothing"));
+            }
+            // One after the other, for the times.
+            for (took, connection) in took.iter_mut().zip([&mut pair.plain, &mut pair.sharded]) {
+                let begun = Instant::now();
+                sql::rows(connection, query).await?;
+                *took += begun.elapsed();
+                eprint!("{:>7.1} ", begun.elapsed().as_secs_f64() * 1e3);
+            }
+            eprintln!("ms: {database} {number}, {rows} rows");
+        }
+        eprintln!("{database}: {:?}, one server {:?}", took[1], took[0]);
+        pair.both(&[&format!("DROP DATABASE {database}")]).await?;
+        seen.add(pair.close().await?);
+    }
+    Ok(seen)
+}

@@ -1,0 +1,106 @@
+//! A backup, an archive and the `_shardline` tables that the released build wrote, on real servers.
+
+use crate::{mover::bench::endpoint, operations::ends_with};
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use shardline_formats::fixture;
+use shardline_model::{key::KeyType, placement::Units};
+use shardline_rebalancer::{MoveSpec, Mover, Settings, TableSpec};
+use shardline_tests::{Cluster, ClusterConfig, Server, UpCluster, folder::Folder, released, sql};
+use std::{fs, process::Command};
+
+fn text(name: &str) -> Result<String> {
+    Ok(String::from_utf8(fixture::bytes(name))?)
+}
+
+/// Copies the released backups, so that nothing is written into the checkout. Returns the
+/// directory's guard, its path, and the name of the logical backup.
+fn released_backups() -> Result<(Folder, String, String)> {
+    let folder = Folder::new()?;
+    let path = folder.path().join("backups");
+    ensure!(
+        Command::new("cp").arg("-r").arg(fixture::path("backups")).arg(&path).status()?.success()
+    );
+    let names = fs::read_dir(&path)?.map(|entry| Ok(entry?.file_name().display().to_string()));
+    let names: Vec<String> = names.collect::<Result<_>>()?;
+    let id = names.into_iter().find(|name| name != "archive").context("a backup")?;
+    Ok((folder, path.display().to_string(), id))
+}
+
+async fn check_bank(cluster: &UpCluster) -> Result<()> {
+    let mut client = cluster.connect().await?;
+    let found = released::checksums(&mut client).await?;
+    ensure!(found == text("checksums.tsv")?, "{found}");
+    let duplicate = "INSERT INTO bank.account VALUES (99, 'XX00000017', NULL, 0)";
+    ensure!(sql::error_of(&mut client, duplicate).await? == 1062, "the global index is lost");
+    sql::run(&mut client, &["INSERT INTO bank.entry (account_id) VALUES (1)"]).await?;
+    ensure!(client.last_insert_id() > Some(40), "AUTO_INCREMENT values are used again");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_backup_restores_with_equal_checksums_and_a_newer_one_is_refused() -> Result<()>
+{
+    let (_folder, path, id) = released_backups()?;
+    let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+    let restore = ["restore", "start", &id, "--from", &path];
+
+    let manifest = format!("{path}/{id}/manifest.json");
+    let released = fs::read(&manifest)?;
+    fs::write(&manifest, r#"{"format": 99}"#)?;
+    let refused = ends_with(&cluster, 5, &restore).await?;
+    ensure!(refused.contains("version 99") && refused.contains("version 2"), "{refused}");
+    ensure!(!refused.contains("damaged"), "{refused}");
+
+    fs::write(&manifest, released)?;
+    ends_with(&cluster, 0, &[&restore[..], &["--configuration"]].concat()).await?;
+    let catalog = cluster.catalog().await?;
+    ensure!(catalog.users.contains_key("report") && catalog.access.users.contains_key("auditor"));
+    check_bank(&cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_archive_recovers_with_equal_checksums() -> Result<()> {
+    let (_folder, path, _) = released_backups()?;
+    let (archive, time) = (format!("{path}/archive"), text("archive-time.txt")?);
+    check_bank(&UpCluster::start(&["--archive", &archive, "--at", time.trim()], None).await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_released_shardline_tables_are_read_and_used() -> Result<()> {
+    let mut servers = Vec::new();
+    for (id, dump) in [(1, "_shardline-s1.sql"), (3, "_shardline-s3.sql")] {
+        let server = Server::start_with(ClusterConfig::default().tuning, id).await?;
+        server.connect().await?.query_drop(text(dump)?).await?;
+        servers.push(server);
+    }
+
+    // The open rebalance moved these slots from s1 to s3, and cut over at epoch 109.
+    let spec = MoveSpec {
+        id: "m12".into(),
+        owner: "i2".into(),
+        tables: vec![TableSpec {
+            database: "bank".into(),
+            table: "account".into(),
+            key_columns: vec!["id".into()],
+        }],
+        key_types: vec![KeyType::Integer { min: i64::MIN.into(), max: i64::MAX.into() }],
+        units: Units::Slots(Vec::from_iter(Some(5_462..8_192))).into(),
+        source: endpoint(&servers[0]),
+        target: endpoint(&servers[1]),
+    };
+    let switches = Mover::new(spec, Settings::default())?.switches().await?;
+    ensure!((switches.forward, switches.reverse) == (Some(109), None), "{switches:?}");
+
+    let config = ClusterConfig { meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start_over(servers, config).await?;
+    let mut client = cluster.connect(0).await?;
+    let distributed = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO d.t SELECT seq FROM d.seq_1_to_20",
+    ];
+    sql::run(&mut client, &distributed).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "20");
+    Ok(())
+}

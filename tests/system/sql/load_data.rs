@@ -1,0 +1,265 @@
+//! LOAD DATA LOCAL INFILE: a client's file becomes the same rows, warnings and counts as on one server.
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{Cluster, ClusterConfig, Database, Server, sql};
+use std::time::Duration;
+
+/// What a statement did.
+#[derive(Debug, PartialEq)]
+struct Loaded {
+    affected: u64,
+    info: String,
+    warnings: Vec<Vec<String>>,
+}
+
+async fn start() -> Result<(Database, Conn)> {
+    let database = Database::create(&[]).await?;
+    let client = database.connect(0).await?;
+    Ok((database, client))
+}
+
+/// Sends a file, in packets that end anywhere.
+fn offer(client: &mut Conn, text: impl Into<Bytes>) {
+    let text: Bytes = text.into();
+    let length = (text.len() / 7).clamp(1, 30_000);
+    let cuts = (0..text.len()).step_by(length).map(|at| at..(at + length).min(text.len()));
+    let packets: Vec<_> = cuts.map(|cut| Ok(text.slice(cut))).collect();
+    client.set_infile_handler(async move { Ok(stream::iter(packets).boxed()) });
+}
+
+async fn load(client: &mut Conn, statement: &str, text: &str) -> Result<Loaded> {
+    offer(client, text.to_owned());
+    client.query_drop(statement).await.with_context(|| statement.to_owned())?;
+    let (affected, info) = (client.affected_rows(), client.info().into_owned());
+    let mut warnings = sql::rows(client, "SHOW WARNINGS").await?;
+    warnings.sort();
+    Ok(Loaded { affected, info, warnings })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_are_read_as_one_server_reads_them() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let (server, name) = (Server::start().await?, &database.name);
+    let mut alone = server.connect().await?;
+    sql::run(&mut alone, &[format!("CREATE DATABASE {name}"), format!("USE {name}")]).await?;
+    let plain = "1\tone\t1.50\t2024-01-31\n2\ta\\tb\\\\\\n\t\\N\t\\N\n3\t\tx1\t2024-13-01\n\
+                 4\tfour\n5\tfive\t5\t2024-05-05\tmore\t6\n1\tagain\t9\t2000-01-01\n6\tsix\t6\t2024-06-06";
+    let csv = "id;name;n\r\n11;\"x;\"\"y\"\"\r\nz\";0012.5\r\n2;NULL;7\r\n\"13\";\"NULL\";\r\n";
+    let cases = [
+        ("t", "LOAD DATA LOCAL INFILE 'a' INTO TABLE t", plain),
+        (
+            "t",
+            &format!(
+                "LOAD DATA LOCAL INFILE 'a' REPLACE INTO TABLE {name}.t CHARACTER SET utf8mb4 FIELDS TERMINATED BY ';' \
+             OPTIONALLY ENCLOSED BY '\"' LINES TERMINATED BY '\\r\\n' IGNORE 1 LINES (id, name, @n) \
+             SET n = @n * 2, d = '2020-02-02'"
+            ),
+            csv,
+        ),
+        (
+            "t",
+            "LOAD DATA LOCAL INFILE 'a' INTO TABLE t LINES STARTING BY '=>' (name, id)",
+            "no\nx=>n1\t31\n=>n2\t32\t3\n",
+        ),
+        ("t", "LOAD DATA LOCAL INFILE 'a' INTO TABLE t", ""),
+        ("b", "LOAD DATA LOCAL INFILE 'a' INTO TABLE b (id, name) SET n = 3", plain),
+        ("s", "LOAD DATA LOCAL INFILE 'a' IGNORE INTO TABLE s", plain),
+    ];
+    let columns =
+        "(id INT NOT NULL PRIMARY KEY, name VARCHAR(9), n DECIMAL(6,1) DEFAULT 4, d DATE)";
+    for (table, clause) in [("t", "SHARD BY HASH (id)"), ("b", "BROADCAST"), ("s", "SINGLE")] {
+        client.query_drop(format!("CREATE TABLE {table} {columns} {clause}")).await?;
+        alone.query_drop(format!("CREATE TABLE {table} {columns}")).await?;
+    }
+    for (table, statement, text) in cases {
+        let (one, many) =
+            (load(&mut alone, statement, text).await?, load(&mut client, statement, text).await?);
+        ensure!(many == one, "{statement}\n{many:#?}\non one server: {one:#?}");
+        let query = format!("SELECT * FROM {table} ORDER BY id");
+        let (one, many) =
+            (sql::rows(&mut alone, &query).await?, sql::rows(&mut client, &query).await?);
+        ensure!(many == one, "{statement}\n{many:?}\non one server: {one:?}");
+    }
+    let variable = "SELECT @n";
+    ensure!(sql::value(&mut client, variable).await? == sql::value(&mut alone, variable).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_that_are_there_are_left_out_or_replaced_on_all_shards() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let (server, name) = (Server::start().await?, &database.name);
+    let mut alone = server.connect().await?;
+    sql::run(&mut alone, &[format!("CREATE DATABASE {name}"), format!("USE {name}")]).await?;
+    let table =
+        "CREATE TABLE u (id INT NOT NULL PRIMARY KEY, mail VARCHAR(20) UNIQUE, n INT DEFAULT 4)";
+    client.query_drop(format!("{table} SHARD BY HASH (id)")).await?;
+    alone.query_drop(table).await?;
+    let lines = |range: std::ops::Range<i32>, names: i32| -> String {
+        range.map(|id| format!("{id}\tm{}\t{}\n", id % names, id * 2)).collect()
+    };
+    let all = "SELECT * FROM u ORDER BY id";
+    for (statement, text) in [
+        ("LOAD DATA LOCAL INFILE 'f' INTO TABLE u", lines(0..2_500, 900)),
+        (
+            "LOAD DATA LOCAL INFILE 'f' INTO TABLE u (id, mail)",
+            "5000\t\\N\n5001\t\\N\n5002\n".into(),
+        ),
+        ("LOAD DATA LOCAL INFILE 'f' REPLACE INTO TABLE u", lines(880..910, 900)),
+    ] {
+        let one = load(&mut alone, statement, &text).await?;
+        let many = load(&mut client, statement, &text).await?;
+        // How many warnings there are of rows that are left out is each server's own.
+        let said = |loaded: &Loaded| loaded.info.split("  Warnings").next().map(str::to_owned);
+        ensure!(
+            (one.affected, said(&one)) == (many.affected, said(&many)),
+            "{statement}\n{many:#?}\non one server: {one:#?}"
+        );
+        let (one, many) = (sql::rows(&mut alone, all).await?, sql::rows(&mut client, all).await?);
+        ensure!(many == one, "{statement}\n{} rows, one server has {}", many.len(), one.len());
+    }
+    let error = sql::error_of(&mut client, "INSERT INTO u VALUES (9000, 'm5', 1)").await?;
+    ensure!(error == 1062, "{error}");
+    // In a transaction nothing stays that is taken back.
+    sql::run(&mut client, &["BEGIN", "INSERT INTO u VALUES (9001, 'before', 1)"]).await?;
+    load(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE u", "9002\tafter\t1\n").await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM u WHERE id > 9000").await? == "2");
+    sql::run(&mut client, &["ROLLBACK"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM u WHERE id > 9000").await? == "0");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_loaded_whole_or_not_at_all() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let table = "CREATE TABLE t (id BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL, v VARCHAR(40)) \
+                 SHARD BY HASH (id)";
+    let list = "CREATE TABLE l (k INT NOT NULL PRIMARY KEY, v INT) \
+                SHARD BY LIST (k) (VALUES IN (1, 2) ON s1, VALUES IN (3) ON s2)";
+    sql::run(&mut client, &[table, list]).await?;
+    // More than is loaded at a time.
+    let rows = 150_000;
+    let text: String = (0..rows).map(|k| format!("{k}\t{:040}\n", k * 7)).collect();
+    ensure!(text.len() > 5 << 20, "{}", text.len());
+    let statement = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t (k, v)";
+    let all = "SELECT COUNT(*), COUNT(DISTINCT id), SUM(k), SUM(v) FROM t";
+    let nothing = [["0", "0", "NULL", "NULL"]];
+
+    offer(&mut client, text.clone());
+    client.query_drop("BEGIN").await?;
+    client.query_drop("INSERT INTO t (k) VALUES (1)").await?;
+    client.query_drop(statement).await?;
+    client.query_drop("ROLLBACK").await?;
+    ensure!(sql::rows(&mut client, all).await? == nothing);
+
+    // The last line has no number where one must be.
+    let failing = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t (id, v)";
+    sql::run(&mut client, &["BEGIN", "INSERT INTO t (k) VALUES (1)"]).await?;
+    for transaction in ["the client's", "its own"] {
+        offer(&mut client, format!("{text}x\ty\n").replacen("0\t", "\\N\t", 1));
+        ensure!(sql::error_of(&mut client, failing).await? == 1235, "in {transaction} transaction");
+        let left = sql::value(&mut client, "SELECT COUNT(*) FROM t").await?;
+        ensure!(left == if transaction == "its own" { "0" } else { "1" }, "{left} rows left");
+        client.query_drop("ROLLBACK").await?;
+    }
+
+    let loaded = load(&mut client, statement, &text).await?;
+    ensure!(loaded.affected == rows && loaded.warnings.is_empty(), "{loaded:?}");
+    let first = sql::value(&mut client, "SELECT k FROM t WHERE id = LAST_INSERT_ID()").await?;
+    ensure!(first == "0", "{first} has the first id");
+    let sum = rows * (rows - 1) / 2;
+    let found = sql::rows(&mut client, all).await?;
+    let expected = [rows.to_string(), rows.to_string(), sum.to_string()];
+    ensure!(
+        found[0][..3] == expected && found[0][3].parse::<f64>()? == (sum * 7) as f64,
+        "{found:?}"
+    );
+    for shard in 0..database.cluster.shards.len() {
+        let here =
+            sql::value(&mut database.connect_shard(shard).await?, "SELECT COUNT(*) FROM t").await?;
+        ensure!(here.parse::<u64>()? > rows / 5, "{here} rows on one of three shards");
+    }
+
+    offer(&mut client, "1\t1\n3\t3\n4\t4\n");
+    ensure!(sql::error_of(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE l").await? == 1526);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM l").await? == "0");
+    ensure!(sql::error_of(&mut client, "LOAD DATA INFILE 'f' INTO TABLE l").await? == 1235);
+    ensure!(sql::error_of(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE no").await? == 1146);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn texts_go_where_the_server_reads_them_to_belong() -> Result<()> {
+    let (_database, mut client) = start().await?;
+    let table = "CREATE TABLE t (k VARCHAR(20) NOT NULL PRIMARY KEY, n INT) SHARD BY HASH (k)";
+    client.query_drop(table).await?;
+    let keys = ["\u{e9}t\u{e9}", "\u{65e5}\u{672c}", "a\u{1f600}b", "plain"];
+    let text: String = keys.iter().map(|key| format!("{key}\t1\n")).collect();
+    // A server reads other characters from these bytes, and so another key.
+    for charset in ["latin1", "utf8mb3", "binary"] {
+        offer(&mut client, text.clone());
+        let statement = format!("LOAD DATA LOCAL INFILE 'f' INTO TABLE t CHARACTER SET {charset}");
+        ensure!(sql::error_of(&mut client, &statement).await? == 1235, "{charset}");
+    }
+    let twice = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t (k, n, K)";
+    ensure!(sql::error_of(&mut client, twice).await? == 1110);
+    load(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE t", &text).await?;
+    for key in keys {
+        let query = format!("SELECT COUNT(*) FROM t WHERE k = '{key}'");
+        ensure!(sql::value(&mut client, &query).await? == "1", "{key} is not where it belongs");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_may_stop_in_the_middle_of_its_file() -> Result<()> {
+    let (database, mut client) = start().await?;
+    client.query_drop("CREATE TABLE t (id INT NOT NULL PRIMARY KEY) SHARD BY HASH (id)").await?;
+    let statement = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t";
+    let text: String = (0..800_000).map(|id| format!("{id}\n")).collect();
+    let text = Bytes::from(text);
+
+    // It is killed while it has no more to send for now.
+    let id = client.id();
+    let first = text.clone();
+    let late = stream::once(async move { Ok(first) }).chain(stream::once(async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        Ok(Bytes::from_static(b"-1\n"))
+    }));
+    client.set_infile_handler(async move { Ok(late.boxed()) });
+    let mut other = database.connect(0).await?;
+    let kill = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        other.query_drop(format!("KILL QUERY {id}")).await
+    };
+    let (loaded, killed) = tokio::join!(sql::error_of(&mut client, statement), kill);
+    killed?;
+    ensure!(loaded? == 1317);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM t").await? == "0");
+
+    // It goes away.
+    let (sent, mut gone) = (text.clone(), client);
+    let endless = stream::once(async move { Ok(sent) }).chain(stream::pending());
+    gone.set_infile_handler(async move { Ok(endless.boxed()) });
+    let _ = tokio::time::timeout(Duration::from_secs(1), gone.query_drop(statement)).await;
+    drop(gone);
+    offer(&mut other, text);
+    other.query_drop(statement).await?;
+    ensure!(sql::value(&mut other, "SELECT COUNT(*) FROM t").await? == "800000");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_are_asked_for_no_file_unless_the_cluster_says_so() -> Result<()> {
+    let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT)"]).await?;
+    offer(&mut client, "1\n");
+    ensure!(sql::error_of(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE d.t").await? == 4166);
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "0");
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! SQL-level tests. Most take a database each on a shared cluster: see `shardline_tests::Database`.
+
+mod characters;
+mod interface;
+mod large;
+mod load_data;
+mod procedures;
+mod rehearsed;
+mod temporary;

@@ -1,0 +1,87 @@
+//! Temporary tables are their session's alone, end with it, and end it when their server is lost.
+
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use shardline_tests::{Cluster, ClusterConfig, Database, sql};
+
+/// Shards that may have one.
+const SHARDS: usize = 3;
+
+const SETUP: [&str; 2] = [
+    "CREATE TABLE t (id INT NOT NULL PRIMARY KEY, v INT) SHARD BY HASH (id)",
+    "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3), (4, 4)",
+];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nobody_meets_the_tables_of_another_session() -> Result<()> {
+    let database = Database::create(&SETUP).await?;
+    for round in 0..12 {
+        let mut one = database.connect(0).await?;
+        let made = ["CREATE TEMPORARY TABLE mine AS SELECT id FROM t"];
+        sql::run(&mut one, &made).await?;
+        ensure!(sql::value(&mut one, "SELECT COUNT(*) FROM mine").await? == "4", "rows");
+        let mut others = Vec::new();
+        for _ in 0..SHARDS {
+            let mut other = database.connect(0).await?;
+            let error = other.query_drop("SELECT * FROM mine").await;
+            ensure!(
+                error.is_err_and(|error| sql::error_number(&error) == Some(1146)),
+                "round {round}"
+            );
+            sql::run(&mut other, &["CREATE TEMPORARY TABLE mine (other INT)"]).await?;
+            others.push(other);
+        }
+        match round % 3 {
+            0 => one.disconnect().await?,
+            1 => ensure!(one.reset().await?, "not reset"),
+            _ => sql::run(&mut one, &["DROP TABLE mine"]).await?,
+        }
+        for mut other in others {
+            let none = sql::rows(&mut other, "SELECT other FROM mine").await?;
+            ensure!(none.is_empty(), "{none:?}");
+        }
+    }
+    Ok(())
+}
+
+/// On one server a view reads the table that it names, whatever a session has of that name.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_view_never_reads_a_temporary_table() -> Result<()> {
+    let database = Database::create(&SETUP).await?;
+    let mut client = database.connect(0).await?;
+    let made = [
+        "CREATE VIEW big AS SELECT id FROM t WHERE v > 1",
+        "CREATE TEMPORARY TABLE t (id INT, v INT)",
+        "INSERT INTO t VALUES (7, 7)",
+    ];
+    sql::run(&mut client, &made).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
+    let joined = "SELECT COUNT(*) FROM big JOIN t ON t.id > big.id";
+    ensure!(sql::value(&mut client, joined).await? == "3", "rows beside the temporary one");
+    sql::run(&mut client, &["BEGIN"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "in a transaction");
+    let error = client.query_drop("DELETE FROM big").await.err().context("a change")?.to_string();
+    ensure!(error.contains("behind a temporary table"), "{error}");
+    sql::run(&mut client, &["ALTER TABLE t RENAME TO other"]).await?;
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM big").await? == "3", "rows");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_ends_with_the_server_of_its_tables() -> Result<()> {
+    let config = ClusterConfig { shards: SHARDS, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let mut cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let made = [
+        "CREATE DATABASE d",
+        "CREATE TEMPORARY TABLE d.mine (a INT)",
+        "INSERT INTO d.mine VALUES (7)",
+    ];
+    sql::run(&mut client, &made).await?;
+    let home = sql::value(&mut client, "SELECT @@server_id FROM d.mine").await?.parse::<usize>()?;
+    cluster.shards[home - 1].kill().await?;
+    cluster.shards[home - 1].restart().await?;
+    ensure!(client.query_drop("INSERT INTO d.mine VALUES (8)").await.is_err(), "it is gone");
+    ensure!(client.query_drop("SELECT 1").await.is_err(), "the session goes on without its tables");
+    Ok(())
+}
