@@ -1,20 +1,26 @@
-# What people and CI run. `make deps` (part of the others) installs what a fresh Debian
-# machine lacks; with everything there it does nothing.
+# What people and CI run; docs/testing.md describes the tests. Each target installs what a fresh
+# Debian machine lacks, and installs nothing when everything is there.
 
 CARGO ?= cargo
+# The release profile with a short build time. Packages and `make bench` use the plain one.
+QUICK := --release --config .cargo/quick.toml
 BENCH := target/release/shardline-bench
+BENCH_PROFILE := --release
 BENCH_FLAGS ?=
 # With a value, the program that BENCH names is measured as it is.
 BENCH_BUILT ?=
 BUDGET ?= budgets.json
 BUDGET_FLAGS ?=
 DEMO_FLAGS ?=
-DEMO_BUILD ?= --release -p shardline-console
+DEMO_BUILD ?= $(QUICK) -p shardline-console
 DEMO_PROGRAM ?= target/release/shardline
 CLIENTS := target/clients
+PARTS := system mysql soak deploy upgrade clients console release
+# Clippy compiles this workspace's crates for the tests, so one pass builds and lints them.
+LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 
-.PHONY: demo test test-clients test-console check bench bench-smoke bench-micro bench-build budget console console-packages package guided deps \
-	deps-tests deps-clients deps-console deps-bench build clients
+.PHONY: demo test test-full $(PARTS:%=test-%) check lint bench bench-smoke bench-micro bench-build budget \
+	console package guided deps deps-tests deps-clients deps-console deps-bench build clients
 
 demo: deps ## a running cluster with a small bank, and lines to paste
 	$(CARGO) build --locked $(DEMO_BUILD)
@@ -23,24 +29,53 @@ demo: deps ## a running cluster with a small bank, and lines to paste
 build:
 	$(CARGO) build --locked --workspace
 
-test: deps-tests build ## everything but the drivers of other languages
-	RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($$(nproc) * 3 / 2))} $(CARGO) test --locked --workspace --lib --bins --tests --no-fail-fast
+test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_modules/ready ## the gate
+	$(LINTED) tests/run.py gate
+	cd tests/console && node --test --test-reporter=spec smoke.test.mjs
+	tests/demo.sh target/debug/shardline
 
-test-clients: deps-clients build clients ## drivers of many languages, with TLS and without
-	$(CARGO) test --locked --workspace --features shardline-tests/languages --test clients
+test-full: ## everything that `make test` leaves out; each part is also a target, test-PART
+	$(MAKE) -j1 --keep-going $(PARTS:%=test-%)
 
-test-console: deps-console build console-packages ## the web console in a real browser; pictures in target/console
-	cd console/web && npm run types --silent
+test-system test-soak: test-%: deps-tests
+	$(LINTED) tests/run.py $*
+
+test-mysql: deps-tests
+	.ci/dependencies mysql
+	$(LINTED) tests/run.py mysql
+
+test-deploy:
+	.ci/dependencies server tests hosts
+	$(LINTED) tests/run.py deploy
+
+test-upgrade:
+	.ci/dependencies server tests hosts
+	tests/formats/record/build-released.sh
+	$(LINTED) tests/run.py upgrade
+
+test-clients: deps-clients clients
+	$(LINTED) tests/run.py clients
+
+test-console: deps-console console/web/node_modules/ready tests/console/node_modules/ready
+	$(LINTED) $(CARGO) test --locked --workspace --no-run --test system
 	cd tests/console && npm test --silent
 
-console: deps-console console-packages ## console/web/dist, which is committed: cargo alone needs no Node
+test-release: deps-bench ## the build that users get, which has no fault points
+	! $(CARGO) tree --locked -p shardline-console -e normal,features | grep fault-points
+	$(CARGO) clippy --locked -p shardline-console -- -D warnings
+	$(MAKE) -j1 budget bench-smoke
+	tests/demo.sh target/release/shardline
+
+console: deps-console console/web/node_modules/ready ## console/web/dist, which is committed: cargo alone needs no Node
 	cd console/web && npm run build --silent
 
-check: ## the quick part: format, lints, unit, golden, property, tidy
+check: lint ## the quick part of `make test`: format, lints, unit, golden, property, tidy
+	$(LINTED) tests/run.py check
+
+lint: deps-console target/lint/ready .ci/lint/node_modules/ready console/web/node_modules/ready
 	$(CARGO) fmt --all --check
-	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
-	$(CARGO) test --locked --workspace --exclude shardline-tests
-	$(CARGO) test --locked -p shardline-tests --lib --test tidy
+	cd console/web && npm run types --silent
+	.ci/lint/run
 
 package: ## a release in target/package: archive and Debian package
 	$(CARGO) build --locked --release -p shardline-console
@@ -56,6 +91,8 @@ bench: deps-bench bench-build ## beside the peers, into benchmarks/results: unde
 	$(BENCH) transactions --results benchmarks/results
 	$(BENCH) moves --results benchmarks/results
 
+bench-smoke budget: BENCH_PROFILE := $(QUICK)
+
 bench-smoke: deps-bench bench-build ## a short run: does everything still answer
 	$(BENCH) run --smoke
 	$(BENCH) idle --smoke
@@ -66,23 +103,28 @@ bench-smoke: deps-bench bench-build ## a short run: does everything still answer
 bench-micro: ## of the parts alone
 	$(CARGO) bench --locked -p shardline-benchmarks
 
-budget: deps-tests bench-build ## instructions of the hot paths against their record
+budget: deps-bench bench-build ## instructions of the hot paths against their record
 	$(BENCH) budget --check --file benchmarks/$(BUDGET) $(BUDGET_FLAGS)
 
 # One after the other: the measured binary must be the one that users build.
 bench-build:
 ifeq ($(BENCH_BUILT),)
-	$(CARGO) build --release --locked -p shardline-console
-	$(CARGO) build --release --locked -p shardline-benchmarks --bin shardline-bench
+	$(CARGO) build $(BENCH_PROFILE) --locked -p shardline-console
+	$(CARGO) build $(BENCH_PROFILE) --locked -p shardline-benchmarks --bin shardline-bench
 endif
 
-console-packages:
-	cd console/web && npm ci --silent --no-audit --no-fund
-	cd tests/console && npm ci --silent --no-audit --no-fund
+%/node_modules/ready: %/package-lock.json | deps-console
+	cd $* && npm ci --silent --no-audit --no-fund
+	touch $@
+
+target/lint/ready: .ci/lint/requirements.txt | deps-tests
+	python3 -m venv target/lint
+	target/lint/bin/pip install --quiet --disable-pip-version-check -r $<
+	touch $@
 
 clients: $(CLIENTS)/venv/ready $(CLIENTS)/venv-schema/ready $(CLIENTS)/go-client $(CLIENTS)/c-client \
-	$(CLIENTS)/django/source $(CLIENTS)/mysqlclient/source $(CLIENTS)/go-driver-tests $(CLIENTS)/go-orm $(CLIENTS)/java/Orm.class
-	cd tests/clients/node && npm ci --silent --no-audit --no-fund
+	$(CLIENTS)/django/source $(CLIENTS)/mysqlclient/source $(CLIENTS)/go-driver-tests $(CLIENTS)/go-orm $(CLIENTS)/java/Orm.class \
+	tests/clients/node/node_modules/ready
 	CARGO_TARGET_DIR=$(CLIENTS)/sqlx $(CARGO) build --locked --manifest-path tests/clients/sqlx/Cargo.toml
 
 $(CLIENTS)/venv/ready: tests/clients/python/requirements.txt

@@ -1,30 +1,21 @@
 // A cluster of the demo under load, of this checkout's binary, in a folder and on ports of its own.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtemp, readFile, readdir, rename, rm } from "node:fs/promises";
-import { createServer } from "node:net";
+import { cp, mkdtemp, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 
 const BINARY = process.env.SHARDLINE_BINARY ?? new URL("../../target/debug/shardline", import.meta.url).pathname;
-const READY_MAX_MS = 90_000;
+const LOGS = new URL("../../target/test-logs/console", import.meta.url).pathname;
+const READY_MAX_MS = 180_000;
 const STOP_MAX_MS = 30_000;
 const OUTPUT_MAX = 64 * 1024;
 
-async function free_port() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  server.close();
-  await once(server, "close");
-  return port;
-}
-
 /** Starts it; `url` logs in, `command` runs one of its commands, `stop` ends it and removes its folder. */
-export async function start() {
+export async function start({ demo = true } = {}) {
   const folder = await mkdtemp(join(tmpdir(), "shardline-console-"));
-  const [sql_port, console_port] = [await free_port(), await free_port()];
-  const words = ["up", "--demo", "--load", "--dir", join(folder, "c"), "--sql-port", `${sql_port}`, "--console-port", `${console_port}`];
+  // It chooses its ports itself, and holds them against every other cluster.
+  const words = ["up", ...(demo ? ["--demo", "--load"] : []), "--dir", join(folder, "c")];
   const child = spawn(BINARY, words, { stdio: ["ignore", "pipe", "pipe"] });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) {
@@ -37,9 +28,11 @@ export async function start() {
       await once(child, "exit");
       clearTimeout(timer);
     }
+    const logs = join(LOGS, basename(folder));
+    await cp(folder, logs, { recursive: true, filter: (path) => !/\/(data|meta|tls|template|backups)$|\.sock$/.test(path) });
+    await writeFile(join(logs, "up.log"), output);
     await rm(folder, { recursive: true, force: true });
   };
-  const origin = `http://127.0.0.1:${console_port}`;
   const until = Date.now() + READY_MAX_MS;
   while (!output.includes("Ready in")) {
     if (child.exitCode !== null || Date.now() > until) {
@@ -48,6 +41,8 @@ export async function start() {
     }
     await new Promise((done) => setTimeout(done, 100));
   }
+  const { sql_port, console_port } = JSON.parse(await readFile(join(folder, "c", "run.json"), "utf8"));
+  const origin = `http://127.0.0.1:${console_port}`;
   const link = /http:\/\/127\.0\.0\.1:\d+\/\?login=\S+/.exec(output);
   const command = async (...words) => {
     const child = spawn(BINARY, [...words, "--dir", join(folder, "c")], { stdio: "pipe" });

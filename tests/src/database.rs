@@ -1,15 +1,16 @@
 //! A database of its own for each SQL-level test, on a cluster that these tests share.
 //!
-//! A test may use it if it stops no process, changes no global setting and reads no server-wide
-//! counter. Every other test starts its own [`Cluster`].
+//! A test may use it if it stops no process, changes no global setting, reads no server-wide counter
+//! and runs no statement that takes many seconds. Every other test starts its own [`Cluster`].
 
-use crate::{Cluster, ClusterConfig, sql};
-use anyhow::Result;
-use mysql_async::{Conn, OptsBuilder};
+use crate::{Cluster, ClusterConfig, sql, timing::HANG};
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use std::sync::{
     Arc, Weak,
     atomic::{AtomicU32, Ordering},
 };
+use std::time::Instant;
 use tokio::sync::Mutex;
 
 /// The cluster runs as long as one test holds it. Tests run in the order of their names, so those
@@ -34,6 +35,7 @@ impl Database {
         let mut client = database.cluster.connect(0).await?;
         let name = &database.name;
         sql::run(&mut client, &[format!("CREATE DATABASE {name}"), format!("USE {name}")]).await?;
+        prepare_for_distributed_writes(&mut client).await?;
         sql::run(&mut client, setup).await?;
         client.disconnect().await?;
         Ok(database)
@@ -53,6 +55,17 @@ impl Database {
     pub async fn connect_shard(&self, shard: usize) -> Result<Conn> {
         sql::connect(self.cluster.shards[shard].options().db_name(Some(&self.name))).await
     }
+}
+
+/// The first cross-shard write in a database waits for every running statement of the cluster, and
+/// fails after 2 s. Another test's statement may take longer, so this write is made here and retried.
+async fn prepare_for_distributed_writes(client: &mut Conn) -> Result<()> {
+    sql::run(client, &["CREATE TABLE first_write (id INT PRIMARY KEY) BROADCAST"]).await?;
+    let started = Instant::now();
+    while let Err(error) = client.query_drop("INSERT INTO first_write VALUES (1)").await {
+        ensure!(sql::error_number(&error) == Some(1213) && started.elapsed() < HANG, "{error}");
+    }
+    sql::run(client, &["DROP TABLE first_write"]).await
 }
 
 async fn shared_cluster() -> Result<Arc<Cluster>> {

@@ -1,5 +1,5 @@
 //! Schema changes over the shards: every shard makes them or none, whoever dies, and no statement meets two
-//! schemas. What they answer is compared in `tests/differential`.
+//! schemas. What they answer is compared in `tests/system/differential`.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};

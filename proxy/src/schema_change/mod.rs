@@ -35,6 +35,8 @@ pub(crate) struct SchemaChanges {
     background: Handle,
     /// Those that are driven here.
     here: Mutex<HashSet<MoveId>>,
+    /// Cloned by each task that is between proposing a schema change and calling [`begin`].
+    proposers: Arc<()>,
     /// Held for reading while shards may have different schemas: no commit barrier is followed then.
     pub(crate) at_rest: Arc<tokio::sync::RwLock<()>>,
 }
@@ -59,7 +61,24 @@ impl Asked {
 impl SchemaChanges {
     /// Nothing is driven yet.
     pub(crate) fn new() -> Self {
-        Self { background: Handle::current(), here: Mutex::default(), at_rest: Arc::default() }
+        Self {
+            background: Handle::current(),
+            here: Mutex::default(),
+            proposers: Arc::default(),
+            at_rest: Arc::default(),
+        }
+    }
+
+    /// Returns a guard to hold from the proposal of a schema change until [`begin`]. In between the
+    /// change is in the catalog without a driver, and would be taken for an abandoned one.
+    pub(crate) fn proposing(&self) -> Arc<()> {
+        self.proposers.clone()
+    }
+
+    /// Whether a schema change that this proxy owns has no driver, and is not about to get one.
+    fn is_abandoned(&self, id: MoveId) -> bool {
+        let here = self.here.lock();
+        Arc::strong_count(&self.proposers) == 1 && !here.contains(&id)
     }
 
     fn enter(&self, id: MoveId) -> bool {

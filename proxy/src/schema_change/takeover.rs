@@ -53,7 +53,7 @@ pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
             continue;
         }
         for change in others {
-            let mine = change.owner == me;
+            let mine = change.owner == me && shared.schema_changes.is_abandoned(change.id);
             if mine || is_gone(&status, change.owner) {
                 take_over(&shared, &change, me).await;
             }

@@ -113,6 +113,7 @@ impl Session {
             let most = PAUSE_MS_MAX << repeats.min(4);
             repeats += 1;
             self.shared.metrics.repeated();
+            tracing::debug!(outcome = ?done, repeats, "retrying a statement");
             let pause = RandomState::new().hash_one(repeats) % most;
             tokio::time::sleep(Duration::from_millis(pause)).await;
             planned = self.planned(&statement, None);

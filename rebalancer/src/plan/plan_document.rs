@@ -202,7 +202,8 @@ pub fn minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
     (by_bytes.max(by_rows) + SECONDS_AT_LEAST as f64) / 60.0
 }
 
-/// What moves depend on, as a number.
+/// What moves depend on, as a number. Plan files store it, so a build that computes it differently
+/// refuses the plans of the previous one as stale.
 fn state_of(catalog: &Catalog) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (id, shard) in &catalog.shards {

@@ -35,7 +35,7 @@ pub(crate) const POINTS: [&str; 21] = [
     "read.before_snapshot",
 ];
 
-/// Those that only a reader comes to who asks for a barrier; `tests/it/txn_reads` makes them fail.
+/// Those that only a reader comes to who asks for a barrier; `tests/system/txn_reads` makes them fail.
 const OF_BARRIERS: [&str; 2] = ["barrier.after_raise", "barrier.before_end"];
 
 /// How a point fails.

@@ -129,7 +129,12 @@ impl Day {
     }
 
     async fn run(&mut self, seconds: u64) -> Result<()> {
-        let (times, each) = if seconds >= LONG_SECONDS { (20, 5) } else { (1, 0) };
+        // How often each fault point must be reached; a short run is one round, whatever it reaches.
+        let (times, each) = match seconds {
+            ..SECONDS => (0, 0),
+            SECONDS..LONG_SECONDS => (1, 0),
+            LONG_SECONDS.. => (20, 5),
+        };
         let (begun, wanted) = (Instant::now(), Duration::from_secs(seconds));
         let mut rounds = 0;
         for round in ROUNDS.iter().cycle() {

@@ -46,7 +46,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
     let until = Instant::now() + Duration::from_secs(number("SHARDLINE_FAILOVER_SECONDS", SECONDS));
     let (mut outages, mut faults) = (Vec::new(), 0);
     let mut healed: BTreeMap<Place, Instant> = BTreeMap::new();
-    while Instant::now() < until {
+    while faults == 0 || Instant::now() < until {
         tokio::time::sleep(Duration::from_millis(random.below(700) as u64 + 300)).await;
         let place = if random.below(2) == 0 { Place::One } else { Place::Two };
         let replaced = world.noted(place, WINDOW, "has taken the place of").await?;
@@ -63,7 +63,7 @@ async fn nothing_acknowledged_is_lost() -> Result<()> {
         }
         let struck = world.strike(place, fault, &mut random).await?;
         faults += 1;
-        let mut back = clients.success_after(place, struck.at, BACK / 2).await;
+        let mut back = clients.success_after(place, struck.at, timing::limit(BACK / 2)).await;
         let at = struck.at;
         let (server, stopped) = (struck.server.clone(), struck.stopped);
         // A replica that has followed for less than a look of the supervisor does not count yet.

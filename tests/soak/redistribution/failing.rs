@@ -67,7 +67,9 @@ const RUN_MAX: Duration = Duration::from_secs(300);
 
 /// What is tried: of every so many points one, with failures that go round from `first` on, or all at all.
 fn runs(first: usize, every: usize) -> Vec<(&'static str, Failure)> {
-    let all = std::env::var("SHARDLINE_MOVES_FAULTS").is_ok_and(|what| what == "all");
+    let wanted = std::env::var("SHARDLINE_MOVES_FAULTS").unwrap_or_default();
+    let (all, every) =
+        (wanted == "all", if wanted == "few" { POINTS.len() / 2 + 1 } else { every });
     let mut runs = Vec::new();
     for (number, point) in POINTS.into_iter().enumerate() {
         for (place, failure) in FAILURES.into_iter().enumerate() {

@@ -3,7 +3,8 @@
 //! everything failing at every named point.
 //!
 //! - `SHARDLINE_MOVES_SECONDS=600` goes there and back for so long, instead of once (nightly).
-//! - `SHARDLINE_MOVES_FAULTS=all` has every kind of failure at every point, instead of one (nightly).
+//! - `SHARDLINE_MOVES_FAULTS=all` has every kind of failure at every point, instead of one (nightly);
+//!   `few` has one failure at each of two points.
 
 mod anew;
 mod client;

@@ -79,8 +79,11 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     let own = std::env::var_os("SHARDLINE_CASE_FILE").map(std::fs::read_to_string).transpose()?;
     let chosen = std::env::var("SHARDLINE_CASES").unwrap_or_default();
     let names = chosen.split(',').filter(|name| !name.is_empty());
-    let mut files: Vec<_> =
-        names.filter_map(|name| FILES.iter().find(|(known, _)| *known == name)).collect();
+    let find = |name: &str| {
+        let file = FILES.iter().find(|(known, _)| *known == name);
+        file.ok_or_else(|| anyhow::anyhow!("SHARDLINE_CASES: there is no file of cases {name}"))
+    };
+    let mut files = names.map(find).collect::<Result<Vec<_>>>()?;
     if files.is_empty() {
         files = FILES.iter().collect();
     }

@@ -4,7 +4,7 @@
 use crate::fault::cluster_with_tables;
 use anyhow::{Context, Result, ensure};
 use shardline_base::Shutdown;
-use shardline_tests::{Cluster, ClusterConfig, sql};
+use shardline_tests::{Cluster, ClusterConfig, random::number, sql, timing};
 use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{
@@ -19,10 +19,8 @@ use tokio::{
     time::timeout,
 };
 
-/// How many packets are sent in all.
+/// How many packets are sent, unless `SHARDLINE_PACKETS` says otherwise.
 const PACKETS: u64 = 1_000_000;
-/// Packets after which memory is measured for the first time: pools and caches are full.
-const WARM: u64 = 200_000;
 /// How much memory may grow from then on, in KiB: mutated statements go on to fill the plan cache, which
 /// has at most 32,768 plans of about 2 KiB.
 const GROWTH_MAX_KIB: u64 = 80 * 1024;
@@ -33,8 +31,6 @@ const WORKERS: u64 = 32;
 const IDLE: Duration = Duration::from_millis(150);
 /// One packet in so many keeps a wrong length.
 const WRONG_LENGTHS: usize = 150;
-/// Most packets must have been understood as packets: this share of them is answered.
-const ANSWERED_MIN: u64 = PACKETS / 2;
 /// The slowest that the good client may be answered.
 const SLOWEST: Duration = Duration::from_secs(5);
 const SEED: u64 = 0x5eed_0001;
@@ -198,9 +194,12 @@ async fn assault(address: SocketAddr, random: &mut Random, seeds: &[Vec<u8>]) ->
     let mut count = Count::default();
     let Ok(mut stream) = TcpStream::connect(address).await else { return count };
     let mut buffer = vec![0; 16 * 1024];
-    let Ok(Ok(1..)) = timeout(SLOWEST, stream.read(&mut buffer)).await else { return count };
+    let Ok(Ok(1..)) = timeout(timing::limit(SLOWEST), stream.read(&mut buffer)).await else {
+        return count;
+    };
     let mut bytes = Vec::new();
-    if random.below(COMMANDS_PER_CONNECTION as usize) == 0 {
+    let mut may_stall = random.below(COMMANDS_PER_CONNECTION as usize) == 0;
+    if may_stall {
         bytes = handshake();
         mutate(&mut bytes, random);
         count.sent += 1;
@@ -217,6 +216,8 @@ async fn assault(address: SocketAddr, random: &mut Random, seeds: &[Vec<u8>]) ->
             if random.below(WRONG_LENGTHS) != 0 {
                 true_length(&mut spoiled);
                 spoiled[3] = 0;
+            } else {
+                may_stall = true;
             }
             // A byte lost in front of a statement's number makes it COM_QUIT, which would
             // end most conversations early.
@@ -232,8 +233,10 @@ async fn assault(address: SocketAddr, random: &mut Random, seeds: &[Vec<u8>]) ->
     let (mut read, mut write) = stream.split();
     // Either side may end first, with an error or without: all are fair answers.
     let writing = async { write.write_all(&bytes).await.is_ok() };
+    // With true lengths the proxy comes to COM_QUIT and closes, however slow the machine is.
+    let silence = if may_stall { IDLE } else { SLOWEST };
     let reading = async {
-        while let Ok(Ok(length @ 1..)) = timeout(IDLE, read.read(&mut buffer)).await {
+        while let Ok(Ok(length @ 1..)) = timeout(silence, read.read(&mut buffer)).await {
             answers.take(&buffer[..length]);
         }
     };
@@ -261,7 +264,7 @@ async fn good_client(
         while !stop.is_triggered() {
             let asked = Instant::now();
             let rows = sql::rows(&mut client, "SELECT v FROM d.good ORDER BY id");
-            let rows = timeout(SLOWEST, rows).await.context("no answer")??;
+            let rows = timeout(timing::limit(SLOWEST), rows).await.context("no answer")??;
             ensure!(rows == [["11"], ["22"], ["33"]], "wrong rows: {rows:?}");
             slowest = slowest.max(asked.elapsed());
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -278,14 +281,14 @@ async fn a_million_mutated_packets() -> Result<()> {
     let stop = Shutdown::new();
     let (sent, answered) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let good = good_client(&cluster, stop.clone()).await?;
-    let seeds = Arc::new(commands());
+    let (seeds, packets) = (Arc::new(commands()), number("SHARDLINE_PACKETS", PACKETS));
     let begun = Instant::now();
     let workers: Vec<_> = (1..=WORKERS)
-        .map(|number| {
+        .map(|worker| {
             let (sent, answered, seeds) = (sent.clone(), answered.clone(), seeds.clone());
             tokio::spawn(async move {
-                let mut random = Random(SEED.wrapping_mul(number * 2 + 1));
-                while sent.load(Ordering::Relaxed) < PACKETS {
+                let mut random = Random(SEED.wrapping_mul(worker * 2 + 1));
+                while sent.load(Ordering::Relaxed) < packets {
                     let count = assault(address, &mut random, &seeds).await;
                     sent.fetch_add(count.sent, Ordering::Relaxed);
                     answered.fetch_add(count.answered, Ordering::Relaxed);
@@ -301,7 +304,8 @@ async fn a_million_mutated_packets() -> Result<()> {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let proxy = &mut cluster.proxies[0].process;
         proxy.check_running()?;
-        if warm_kib.is_none() && sent.load(Ordering::Relaxed) > WARM {
+        // By then pools and caches are full.
+        if warm_kib.is_none() && sent.load(Ordering::Relaxed) > packets / 5 {
             warm_kib = Some(proxy.resident_kib()?);
         }
         ensure!(!good.is_finished(), "the good client failed: {:?}", good.await);
@@ -319,7 +323,8 @@ async fn a_million_mutated_packets() -> Result<()> {
         begun.elapsed().as_secs_f32()
     );
     let answered = answered.load(Ordering::Relaxed);
-    ensure!(answered > ANSWERED_MIN, "only {answered} packets were answered");
+    // Most packets must have been understood as packets.
+    ensure!(answered > packets / 2, "only {answered} packets were answered");
     let log = proxy.log_text();
     let panic = log.lines().find(|line| line.contains("panicked"));
     ensure!(panic.is_none(), "{panic:?}");

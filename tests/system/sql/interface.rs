@@ -135,6 +135,7 @@ fn add_metrics(lines: &mut Lines, directory: &Path) -> Result<()> {
             add_metrics(lines, &path)?;
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path)?;
+            let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             for kind in ["counter", "gauge", "histogram"] {
                 let calls = text
                     .split(&format!("{kind}!("))

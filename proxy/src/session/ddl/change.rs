@@ -145,7 +145,9 @@ impl Session {
         let objects = wanted.objects.clone();
         let new = wanted.asked_by(me, of_state(&self.state));
         let mut epochs = self.shared.meta.subscribe();
+        let proposing = self.shared.schema_changes.proposing();
         let begun = self.shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await;
+        let proposing = begun.is_ok().then_some(proposing);
         let id = match begun {
             Ok(applied) => applied.first_move,
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
@@ -179,6 +181,7 @@ impl Session {
         let shared = self.shared.clone();
         let deadline = deadline.min(Instant::now() + HOLD_MAX);
         let mut asked = schema_change::begin(&shared, id, me, deadline);
+        drop(proposing);
         self.registration.set_state("changing the schema");
         let ended = self.watched(&mut asked.ended).await;
         self.registration.set_state("");

@@ -44,12 +44,16 @@ pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<
     while !shared.meta.catalog().databases.contains_key(name) {
         let wanted: Wanted = new_database(name, sql.as_bytes());
         let new = wanted.asked_by(me, settings.clone());
-        match shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await {
+        let proposing = shared.schema_changes.proposing();
+        let begun = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await;
+        let proposing = begun.is_ok().then_some(proposing);
+        match begun {
             Ok(applied) => {
                 let id = applied.first_move;
                 let id =
                     id.ok_or_else(|| SqlError::internal("a schema change without a number"))?;
                 let asked = schema_change::begin(shared, id, me, deadline);
+                drop(proposing);
                 let ended = asked.ended.await;
                 let gone = |_| SqlError::held_up("the end of this proxy; SHOW JOBS says more");
                 return ended.map_err(gone)?.map(|_| ());
