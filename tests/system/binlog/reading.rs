@@ -7,7 +7,7 @@ use shardline_binlog::gtid::GtidSet;
 use shardline_binlog::transaction::TransactionId;
 use shardline_binlog::{Body, Family};
 use shardline_console::local::settings::ServerTuning;
-use shardline_tests::{Server, server::mysql_programs, sql};
+use shardline_tests::{Server, server::mysql_programs, sql, timing, wait};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,17 @@ async fn mariadb_by_position_and_by_transaction_over_files() -> Result<()> {
         "ALTER TABLE d.t ADD w INT",
         "DELETE FROM d.t WHERE id = 1",
     ];
-    sql::run(&mut connection, &changes).await?;
+    sql::run(&mut connection, &changes[..2]).await?;
+    // The server writes a checkpoint into the new file in the background; it must not come last.
+    let file = stream::end(&mut connection, Family::Mariadb).await?.file;
+    wait::until("the checkpoint is written", timing::HANG, || async {
+        let events = format!("SHOW BINLOG EVENTS IN '{file}'");
+        let events = sql::rows(&mut server.connect().await?, &events).await?;
+        ensure!(events.iter().any(|event| event[2] == "Binlog_checkpoint" && event[5] == file));
+        Ok(())
+    })
+    .await?;
+    sql::run(&mut connection, &changes[2..]).await?;
     let last = sql::value(&mut connection, "SELECT @@gtid_binlog_pos").await?;
     for events in [
         stream::read(&server, Family::Mariadb, 50, &from).await?,
