@@ -395,7 +395,10 @@ async fn totals_under_load(programs: &Programs) -> Result<()> {
         client.query_drop("SET shardline_read_consistency = atomic").await?;
         readers.push(tokio::spawn(async move {
             let (mut reads, mut given_up) = (0, 0);
-            while Instant::now() < until {
+            // A slow machine takes longer for the same number of reads.
+            while Instant::now() < until
+                || (reads - given_up <= 10 && until.elapsed() < timing::HANG)
+            {
                 let sum =
                     if by_keys { by_key(&mut client).await } else { total(&mut client).await };
                 match sum {

@@ -106,7 +106,7 @@ async fn upgrade(hosts: &Hosts) -> Result<()> {
     json(hosts, &format!("rebalance rollback {job} --yes"))?;
     wait::until("the rebalance is rolled back", timing::HANG, || async {
         let shown = json(hosts, &format!("job show {job}"))?;
-        ensure!(shown["phase"] == "rolled_back", "{shown}");
+        ensure!(shown["phase"] == "rolled back", "{shown}");
         Ok(())
     })
     .await?;

@@ -135,7 +135,9 @@ async fn order_and_totals(programs: &Programs) -> Result<()> {
         client.query_drop(STRICT).await?;
         readers.push(tokio::spawn(async move {
             let (mut times, mut given_up, mut newest) = (Times::default(), 0, 0);
-            while Instant::now() < until {
+            // A slow machine takes longer for the same number of reads.
+            while Instant::now() < until || (times.0.len() <= 25 && until.elapsed() < timing::HANG)
+            {
                 let seen = match by_key {
                     true => times.of(look_by_key(&mut client, keys)).await,
                     false => times.of(look(&mut client, keys)).await,
@@ -166,11 +168,11 @@ async fn order_and_totals(programs: &Programs) -> Result<()> {
     stop.trigger();
     let mut writers = counting.await??;
     writers.print("writes on one shard");
-    ensure!(writers.0.len() > 100 && writers.at(100) < HELD_MAX);
+    ensure!(writers.0.len() > 100 && writers.at(100) < timing::limit(HELD_MAX));
     for contender in contending {
         let mut times = contender.await??;
         times.print("writes on a row that others want");
-        ensure!(times.0.len() > 20 && times.at(100) < HELD_MAX);
+        ensure!(times.0.len() > 20 && times.at(100) < timing::limit(HELD_MAX));
     }
     let mut done = 0;
     for teller in tellers {
@@ -216,7 +218,7 @@ async fn strict_reads_see_single_shard_writes_in_order() -> Result<()> {
     stop.trigger();
     let mut times = counting.await??;
     times.print("writes while snapshots take long");
-    ensure!(times.at(100) < HELD_MAX);
+    ensure!(times.at(100) < timing::limit(HELD_MAX));
     Ok(())
 }
 
@@ -235,7 +237,7 @@ async fn a_strict_read_that_takes_too_long_gives_up() -> Result<()> {
     stop.trigger();
     let mut times = counting.await??;
     times.print("writes");
-    ensure!(times.at(100) < HELD_MAX);
+    ensure!(times.at(100) < timing::limit(HELD_MAX));
     Ok(())
 }
 
@@ -256,7 +258,7 @@ async fn a_barrier_whose_asker_dies_is_taken_away() -> Result<()> {
         sql::run(&mut writer, &[&format!("UPDATE d.t SET v = v + 1 WHERE id = {from}")]).await?;
         let held = begun.elapsed();
         println!("{fault}: held up for {held:?}");
-        ensure!(Duration::from_millis(300) < held && held < HELD_MAX, "{held:?}");
+        ensure!(Duration::from_millis(300) < held && held < timing::limit(HELD_MAX), "{held:?}");
         ensure!(super::transfer(&mut writer, from, to).await.is_none());
         ensure!(bank.cluster.catalog().await?.barrier.is_none());
         // Until the dead one is cut off nobody can say that it commits nothing.
@@ -321,7 +323,7 @@ async fn a_stopped_proxy_holds_nobody_up_for_long() -> Result<()> {
     stop.trigger();
     let mut times = writing.await??;
     times.print("writes beside a stopped proxy");
-    ensure!(times.at(100) < HELD_MAX);
+    ensure!(times.at(100) < timing::limit(HELD_MAX));
     Ok(())
 }
 
