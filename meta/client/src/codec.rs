@@ -12,7 +12,7 @@ use shardline_model::{
     version::{ClusterVersion, NewerFormat, VersionRequired, in_version},
 };
 
-/// An encoded value. Whoever stores or sends the bytes keeps the version with them.
+/// An encoded value. The caller stores or sends the version with the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
     /// The version whose layout the bytes have.

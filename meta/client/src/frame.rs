@@ -73,7 +73,7 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     Ok(Some(buffer.split_to(bytes).freeze()))
 }
 
-/// Checks that a message fits a frame, whoever the peer is.
+/// Checks that a message fits a frame in every protocol version.
 pub fn check_length(message: &Encoded) -> Result<(), FrameError> {
     match VERSION_BYTES + message.bytes.len() {
         bytes if bytes > FRAME_BYTES_MAX => Err(FrameError::TooLong { bytes }),

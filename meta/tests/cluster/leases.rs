@@ -65,7 +65,7 @@ async fn an_id_is_reused_after_its_release_or_its_time_and_not_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_acknowledgement_does_not_wait_for_the_next_renewal() {
-    // The next renewal is due long after this test has given up waiting.
+    // The next renewal is due long after this test times out.
     let lease_ttl_ms = PATIENCE.as_millis() as u64 * 10;
     let cluster = Cluster::start(1, Timing { lease_ttl_ms, ..Timing::default() }).await;
     let client = cluster.client().await;
