@@ -29,6 +29,8 @@ async fn a_released_directory_opens_and_its_rebalance_rolls_back() -> Result<()>
         UpCluster::start_program(&old, &[], Some(released::CLUSTER_YAML), &[]).await?;
     let mut client = cluster.connect().await?;
     released::create_bank(&mut client).await?;
+    let (finalized, printed) = attempt(&new, &cluster, &["cluster", "finalize", "--yes"]).await?;
+    ensure!(!finalized && printed.contains("runs Shardline 0.1.0"), "{printed}");
     let backup = json(&old, &cluster, &["backup", "create"]).await?;
     json(&old, &cluster, &["shard", "add", "s3", "--local"]).await?;
     let before = cluster.catalog().await?;

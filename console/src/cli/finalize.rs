@@ -5,15 +5,27 @@ use super::{
 };
 use crate::{
     api::handlers::Empty,
-    exit::Failure,
+    exit::{Failure, Reason},
     operations::{cluster::ClusterView, upgrade::ClusterVersionView},
 };
+use shardline_model::version::ClusterVersion;
 
 /// Raises the cluster version, after the operator has confirmed that rollback ends here.
 pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {
     let api = client_of(&arguments.api.place)?;
     let cluster: ClusterView = api.get("/api/v1/cluster").await?;
     let mut version = cluster.cluster_version;
+    if version.supported < ClusterVersion::CURRENT.0 {
+        let message = format!(
+            "cannot finalize cluster version {}: the proxy that answered runs Shardline {}, which \
+             supports version {}",
+            ClusterVersion::CURRENT.0,
+            cluster.version,
+            version.supported
+        );
+        return Err(Failure::new(Reason::Precondition, message)
+            .hint("upgrade every metadata node and proxy, then finalize again"));
+    }
     let is_pending = version.active < version.supported;
     if is_pending && !arguments.consent.dry_run {
         let what = format!(

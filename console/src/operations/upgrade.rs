@@ -13,13 +13,20 @@ const NEW_CLUSTER_ATTEMPTS: u32 = 10;
 const NEW_CLUSTER_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster version, which decides the features and formats that the cluster may use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterVersionView {
     /// The version in use.
     pub active: u32,
     /// The newest version that the answering process supports. If it is higher than `active`, an
     /// upgrade is not finalized yet and can be rolled back.
     pub supported: u32,
+}
+
+/// What a 0.1.0 proxy would answer, if its API had the field.
+impl Default for ClusterVersionView {
+    fn default() -> Self {
+        Self { active: ClusterVersion::FIRST.0, supported: ClusterVersion::FIRST.0 }
+    }
 }
 
 impl ClusterVersionView {
