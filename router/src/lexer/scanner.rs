@@ -173,7 +173,8 @@ impl<'a> Scanner<'a> {
     }
 
     /// The next token; the position must be behind whitespace and comments.
-    #[inline]
+    // Every statement's digest calls this for each token, and the compiler does not inline it.
+    #[inline(always)]
     pub(crate) fn token(&mut self) -> Result<Option<Token>, LexError> {
         let start = self.position;
         let Some(&byte) = self.sql.get(start) else {
@@ -203,7 +204,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// An identifier or keyword from `start`.
-    #[inline]
+    #[inline(always)]
     fn word(&mut self, start: usize) -> TokenKind {
         self.skip_class(IDENT);
         self.word_end = self.position;
@@ -214,7 +215,7 @@ impl<'a> Scanner<'a> {
         TokenKind::Word
     }
 
-    #[inline]
+    #[inline(always)]
     fn word_or_prefixed(&mut self, start: usize, byte: u8) -> Result<TokenKind, LexError> {
         if self.peek(1) != b'\'' {
             return Ok(self.word(start));
