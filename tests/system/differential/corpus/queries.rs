@@ -48,7 +48,7 @@ pub(crate) async fn run(bench: &Bench, every: usize) -> Result<Seen> {
         pair.set(&format!("CREATE TABLE {table} ({columns}) /*!999999 {clause} */")).await?;
         pair.set(&format!("INSERT INTO {table} VALUES {}", rows.join(", "))).await?;
     }
-    pair.set("SET sql_mode = 'ONLY_FULL_GROUP_BY', max_statement_time = 5").await?;
+    pair.set("SET sql_mode = 'ONLY_FULL_GROUP_BY', max_statement_time = 120").await?;
     let mut texts = BTreeSet::new();
     for path in files()?.into_values() {
         texts.extend(script::all(&String::from_utf8_lossy(&std::fs::read(path)?)));
@@ -63,9 +63,9 @@ pub(crate) async fn run(bench: &Bench, every: usize) -> Result<Seen> {
         let is_compared = ["SELECT", "(", "WITH"].iter().any(|word| upper.starts_with(word))
             && TABLES.iter().any(|(table, _)| text.contains(table))
             && !OTHERWISE.iter().chain(OPEN).any(|part| upper.contains(part));
-        if is_compared
-            && answer::run(&mut pair.plain, &Statement::text(&**text)).await?.error.is_none()
-        {
+        // The short limit only selects the queries, so a slow machine cannot cause a difference.
+        let trial = Statement::text(format!("SET STATEMENT max_statement_time = 5 FOR {text}"));
+        if is_compared && answer::run(&mut pair.plain, &trial).await?.error.is_none() {
             check(&mut pair, "any file", text, &mut Lost::default()).await?;
         }
     }
