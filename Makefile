@@ -15,7 +15,7 @@ DEMO_FLAGS ?=
 DEMO_BUILD ?= $(QUICK) -p shardline-console
 DEMO_PROGRAM ?= target/release/shardline
 CLIENTS := target/clients
-PARTS := system mysql soak deploy upgrade clients console release
+PARTS := system packets mysql soak deploy upgrade clients console release
 # Clippy compiles this workspace's crates for the tests, so one pass builds and lints them.
 LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 
@@ -37,7 +37,7 @@ test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_m
 test-full: ## everything that `make test` leaves out; each part is also a target, test-PART
 	$(MAKE) -j1 --keep-going $(PARTS:%=test-%)
 
-test-system test-soak: test-%: deps-tests
+test-system test-packets test-soak: test-%: deps-tests
 	$(LINTED) tests/run.py $*
 
 test-mysql: deps-tests
