@@ -8,6 +8,7 @@ use super::{
     reads::Reading,
     settings::ReadFrom,
     statement::{Statement, single_run},
+    transaction::{Chain, Verb},
     written::Note,
 };
 use crate::{
@@ -48,7 +49,9 @@ impl Session {
         mut known: Option<&mut Option<Known>>,
         now: Instant,
     ) -> Result<(), Failure> {
-        self.shared.check_lease(now)?;
+        if let Err(error) = self.shared.check_lease(now) {
+            return Err(Box::pin(self.refused_without_lease(error, &statement)).await);
+        }
         if self.named_locks.is_any() {
             self.check_named_locks()?;
         }
@@ -90,6 +93,31 @@ impl Session {
             return Box::pin(self.leave_short(running, quick, run)).await;
         }
         Box::pin(self.carry_out(planned, statement)).await
+    }
+
+    /// A client takes its transaction for ended once COMMIT or ROLLBACK has returned, with or without
+    /// an error. If it stayed open, the client's next writes would join it and never be committed.
+    async fn refused_without_lease(
+        &mut self,
+        error: SqlError,
+        statement: &Statement<'_>,
+    ) -> Failure {
+        let ends_transaction = matches!(
+            self.planned(statement, None).plan,
+            Ok(Noted {
+                plan: Plan::Session(
+                    SessionStatement::Commit { .. } | SessionStatement::Rollback { .. }
+                ),
+                ..
+            })
+        );
+        if ends_transaction {
+            let rollback = self.transaction.finish(Verb::Rollback, Chain::No);
+            if let Err(Failure::Client(lost)) = self.finish(rollback).await {
+                return lost.into();
+            }
+        }
+        error.into()
     }
 
     /// Plans a statement, as far as nothing has to be waited for.

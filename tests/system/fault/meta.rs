@@ -77,6 +77,12 @@ async fn without_any_node_statements_go_on_while_the_lease_lasts() -> Result<()>
     let config = ClusterConfig { shards: 2, meta: 5, proxies: 1, ..ClusterConfig::default() };
     let mut cluster = cluster_with_tables(config).await?;
     let mut client = cluster.connect(0).await?;
+    let mut ending = Vec::new();
+    for (id, verb) in [(10, "COMMIT"), (20, "ROLLBACK")] {
+        let mut session = cluster.connect(0).await?;
+        sql::run(&mut session, &["BEGIN", &format!("INSERT INTO d.t VALUES ({id}, 0)")]).await?;
+        ending.push((session, id, verb));
+    }
     for node in &mut cluster.meta {
         node.process.kill().await?;
     }
@@ -88,6 +94,9 @@ async fn without_any_node_statements_go_on_while_the_lease_lasts() -> Result<()>
     })
     .await?;
     ensure!(sql::error_of(&mut client, "INSERT INTO d.t VALUES (2, 0)").await? == 9101);
+    for (session, _, verb) in &mut ending {
+        ensure!(sql::error_of(session, verb).await? == 9101, "{verb}");
+    }
     // Three of five are enough, and the session is still there.
     for node in &mut cluster.meta[..3] {
         node.restart().await?;
@@ -95,5 +104,11 @@ async fn without_any_node_statements_go_on_while_the_lease_lasts() -> Result<()>
     cluster.wait_proxy(0).await?;
     sql::run(&mut client, &["CREATE TABLE d.afterwards (id INT)"]).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "1");
+    // Their transactions have ended, so the next write commits by itself.
+    for (session, id, _) in &mut ending {
+        sql::run(session, &[format!("INSERT INTO d.t VALUES ({}, 0)", *id + 1)]).await?;
+    }
+    let ids = sql::rows(&mut client, "SELECT id FROM d.t ORDER BY id").await?.concat();
+    ensure!(ids == ["1", "11", "21"], "{ids:?}");
     Ok(())
 }
