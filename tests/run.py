@@ -170,14 +170,17 @@ def main() -> int:
     if errors := selection_errors(parts, binaries):
         print("tests/parts.toml is out of date:", *errors, sep="\n  ", file=sys.stderr)
         return 1
-    shutil.rmtree(LOGS, ignore_errors=True)
+    # Each part has a directory of its own, so that the next part keeps the logs of a failure.
+    logs = LOGS / part
+    shutil.rmtree(logs, ignore_errors=True)
+    os.environ["SHARDLINE_TEST_LOGS"] = str(logs)
     started, outcome, run = time.monotonic(), Outcome(), set[tuple[str, str]]()
     for step in parts[part]:
         for binary in filter(step.select, binaries):
             run_binary(binary, step, outcome)
             run |= {(binary.path, name) for name in step.select(binary)}
     if outcome.failed:
-        print("=== what failed\n", *outcome.failures, f"=== server logs are in {LOGS}", sep="")
+        print("=== what failed\n", *outcome.failures, f"=== server logs are in {logs}", sep="")
     skipped = sum(len(binary.tests) for binary in binaries) - len(run)
     print(f"=== {time.monotonic() - started:.0f} s; the skipped tests belong to other parts")
     print(f"{part}: {outcome.passed} passed, {outcome.failed} failed, {skipped} skipped")

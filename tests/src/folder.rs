@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 6;
 /// A directory that is removed when dropped, unless `SHARDLINE_KEEP` is set.
 ///
 /// A test that returns an error drops its directories before anything knows that it failed. So
-/// every `*.log` file is first copied to `target/test-logs/TEST/`, and that path is printed; the
+/// every `*.log` file is first copied to `target/test-logs/[PART/]TEST/`, and that path is printed; the
 /// test runner shows the output of failed tests only.
 #[derive(Debug)]
 pub struct Folder {
@@ -42,7 +42,9 @@ impl Folder {
     /// Where its logs are after it has been dropped.
     fn kept_logs(&self) -> PathBuf {
         let name = self.path().file_name().unwrap_or_default();
-        crate::checkout().join("target/test-logs").join(&self.test).join(name)
+        let of_part = std::env::var_os("SHARDLINE_TEST_LOGS").map(PathBuf::from);
+        let logs = of_part.unwrap_or_else(|| crate::checkout().join("target/test-logs"));
+        logs.join(&self.test).join(name)
     }
 }
 
