@@ -151,6 +151,7 @@ fn rights_needed() {
         Need::Table { name, privileges } => {
             format!("{} on {}.{}", privileges.names().join(", "), name.database, name.table)
         }
+        Need::Function { name } => format!("EXECUTE on {}.{}", name.database, name.table),
         Need::Any { database } => format!("any in {database}"),
     };
     check("rights.case", |case| {

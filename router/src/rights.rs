@@ -2,6 +2,8 @@
 //! and names too much rather than too little: of a statement that is not understood, all tables that it could
 //! name.
 
+mod indirect;
+
 use crate::{
     bind::is_system_schema,
     cursor::Cursor,
@@ -12,13 +14,13 @@ use crate::{
         Assignment, DdlKind, Plan, Refusal, RoutineStatement, SessionStatement, TableName,
         TemporaryTable, TriggerStatement, WhereThere,
     },
-    planner::{Context, functions, insert::read, modify, untold},
+    planner::{Context, insert::read, modify, untold},
     session::{self, Recognised},
     view::SessionView,
     walk::Walk,
 };
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, Table},
     rights::{Privileges, Rights},
     roles::Requirement,
 };
@@ -44,11 +46,25 @@ pub enum Need {
         /// All of these.
         privileges: Privileges,
     },
+    /// EXECUTE on a stored function.
+    Function {
+        /// The function.
+        name: TableName,
+    },
     /// Any right in a database: its definitions are shown.
     Any {
         /// The database.
         database: String,
     },
+}
+
+impl Need {
+    /// Whether it is a privilege to change the rows of `table`.
+    pub(crate) fn writes(&self, table: &Table) -> bool {
+        let Self::Table { name, privileges } = self else { return false };
+        (&name.database, &name.table) == (&table.database, &table.name)
+            && !privileges.without(Privileges::SELECT).is_none()
+    }
 }
 
 /// The rights that lines of the form `SELECT, INSERT ON bank.*` give.
@@ -161,9 +177,7 @@ impl Asked<'_> {
     fn of_rows(&mut self, tokens: &Tokens<'_>) {
         let pieces = Pieces::from_tokens(tokens);
         let context = Context { pieces: &pieces, view: self.view, catalog: self.catalog };
-        if functions::calls(&pieces, 0..pieces.len(), &["LOAD_FILE"]).is_some() {
-            self.everywhere(Privileges::FILE);
-        }
+        self.of_calls(&pieces, self.view.database);
         if (0..pieces.len()).any(|index| self.tells_of_others(&pieces, index)) {
             self.everywhere(Privileges::PROCESS);
         }
@@ -367,6 +381,12 @@ impl Asked<'_> {
                 self.of_text(tokens_from(tokens, query.unwrap_or(tokens.len())))?;
             }
         }
+        if let DdlKind::CreateTable { table, .. }
+        | DdlKind::CreateTableAs { table, .. }
+        | DdlKind::AlterTable { table, .. } = kind
+        {
+            self.of_table_definition(tokens, &table.database);
+        }
         for index in (0..tokens.len()).filter(|index| tokens.is_keyword(*index, "REFERENCES")) {
             if let Ok(parent) = (Cursor { tokens, index: index + 1 }).table(self.view.database) {
                 self.named(&parent, Privileges::REFERENCES);
@@ -407,6 +427,8 @@ impl Asked<'_> {
                     let name = table.database.clone();
                     let privileges = Privileges::CREATE_TEMPORARY_TABLES;
                     self.add(Need::Database { name, privileges });
+                    let tokens = Lexer::tokenize(sql, self.view.sql_mode)?;
+                    self.of_table_definition(&tokens, &table.database);
                     if let Some(filled) = filled {
                         self.of_text(sql.get(filled.query.clone()).unwrap_or_default())?;
                     }
@@ -419,13 +441,21 @@ impl Asked<'_> {
                 };
                 let privileges = Privileges::named(privilege).unwrap_or(Privileges::ALL);
                 self.add(Need::Database { name: name.database.clone(), privileges });
-if let RoutineStatement::Create { or_replace: true, .. } = &**statement {
- let privileges = Privileges::named("ALTER ROUTINE").unwrap_or(Privileges::ALL);
- self.add(Need::Database { name: name.database.clone(), privileges });
-}
+                if let RoutineStatement::Create { or_replace: true, .. } = &**statement {
+                    let privileges = Privileges::named("ALTER ROUTINE").unwrap_or(Privileges::ALL);
+                    self.add(Need::Database { name: name.database.clone(), privileges });
+                }
+                // A function runs on the servers; a procedure's statements are checked as they run.
+                if let RoutineStatement::Create { uses: Some(_), .. } = &**statement {
+                    self.of_calls(&Pieces::of(sql, self.view.sql_mode)?, Some(&name.database));
+                    self.needs.retain(|need| *need != Need::Function { name: name.clone() });
+                }
             }
             SessionStatement::Trigger(statement) => match &**statement {
-                TriggerStatement::Create { table, .. } => self.named(table, Privileges::TRIGGER),
+                TriggerStatement::Create { table, .. } => {
+                    self.named(table, Privileges::TRIGGER);
+                    self.of_calls(&Pieces::of(sql, self.view.sql_mode)?, Some(&table.database));
+                }
                 // Its table is not named.
                 TriggerStatement::Drop { name, .. } => {
                     let name = name.database.clone();

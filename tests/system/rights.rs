@@ -5,7 +5,7 @@ use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Server, sql};
 
 /// What both have. A server takes the clause for a comment.
-const SCHEMA: [&str; 14] = [
+const SCHEMA: [&str; 16] = [
     "CREATE DATABASE bank",
     "CREATE DATABASE other",
     "CREATE DATABASE own",
@@ -20,13 +20,22 @@ const SCHEMA: [&str; 14] = [
     "GRANT SELECT, INSERT ON bank.account TO app@'%'",
     "GRANT SELECT ON bank.rich TO app@'%'",
     "GRANT ALL PRIVILEGES ON own.* TO app@'%'",
+    "CREATE FUNCTION other.f() RETURNS INT DETERMINISTIC RETURN 7",
+    "CREATE FUNCTION own.g() RETURNS INT DETERMINISTIC RETURN 8",
 ];
 
 /// What `app` tries, in this order.
-const TRIED: [&str; 71] = [
+const TRIED: [&str; 78] = [
     "SELECT * FROM bank.account",
     "SELECT COUNT(*) FROM bank.account WHERE id = 1",
     "SELECT * FROM bank.branch",
+    "SELECT other.f()",
+    "SELECT id FROM bank.account WHERE v < `other`.`F` ()",
+    "SET @a = other.f()",
+    "INSERT INTO bank.account VALUES (50, other.f())",
+    "CREATE VIEW own.calling AS SELECT other.f()",
+    "SELECT own.g()",
+    "CREATE TABLE own.merged (id INT, v INT) ENGINE=MERGE UNION=(bank.branch)",
     "SELECT id FROM bank.rich",
     "SELECT a.id FROM bank.account a JOIN bank.branch b ON a.id = b.id",
     "SELECT * FROM bank.account WHERE id IN (SELECT id FROM bank.branch)",
@@ -305,5 +314,40 @@ async fn roles_are_those_of_one_server() -> Result<()> {
         }
     }
     ensure!(differences.is_empty(), "{}", differences.join("\n"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_statement_reaches_a_file_without_the_file_privilege() -> Result<()> {
+    let cluster =
+        Cluster::start(ClusterConfig { shards: 1, meta: 1, ..Default::default() }).await?;
+    sql::run(&mut cluster.connect(0).await?, &SCHEMA).await?;
+    let options = app(cluster.proxies[0].port(), "app", "secret").db_name(Some("own"));
+    let mut client = sql::connect(options).await?;
+    sql::run(&mut client, &["CREATE TABLE t (id INT PRIMARY KEY, v BLOB)"]).await?;
+    let file = cluster.shards[0].folder().join("canary");
+    std::fs::write(&file, "canary")?;
+    let (file, folder) = (file.display(), cluster.shards[0].folder().display());
+    let mut statements =
+        vec![format!("CREATE TABLE x (id INT PRIMARY KEY) DATA DIRECTORY = '{folder}'")];
+    for name in ["LOAD_FILE", "`load_file`", "`LOAD_FILE` /* */ "] {
+        let call = format!("{name}('{file}')");
+        statements.extend([
+            format!("SELECT {call}"),
+            format!("SET @a = {call}"),
+            format!("INSERT INTO t VALUES (1, {call})"),
+            format!("CREATE VIEW v AS SELECT {call} AS a"),
+            format!("CREATE FUNCTION f() RETURNS BLOB DETERMINISTIC RETURN {call}"),
+            format!("CREATE TRIGGER r BEFORE INSERT ON t FOR EACH ROW SET NEW.v = {call}"),
+            format!("ALTER TABLE t ADD w BLOB DEFAULT ({call})"),
+            format!("CREATE TEMPORARY TABLE x (a BLOB DEFAULT ({call}))"),
+            format!("BEGIN NOT ATOMIC DECLARE a BLOB DEFAULT {call}; SELECT a; END"),
+        ]);
+    }
+    for statement in statements {
+        let refused = outcome(&mut client, &statement).await?;
+        // Some definitions are not supported for any account.
+        ensure!([1227, 1235].contains(&refused), "{statement}: {refused}");
+    }
     Ok(())
 }

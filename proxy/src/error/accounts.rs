@@ -21,6 +21,15 @@ impl SqlError {
         Self::of_accounts(1142, b"42000", "access_denied", text)
     }
 
+    /// The EXECUTE privilege on a routine is missing.
+    pub fn denied_on_routine(account: (&str, &str), database: &str, routine: &str) -> Self {
+        let (user, host) = account;
+        let text = format!(
+            "execute command denied to user '{user}'@'{host}' for routine '{database}.{routine}'"
+        );
+        Self::of_accounts(1370, b"42000", "access_denied", text)
+    }
+
     /// A right on a database is missing.
     pub fn denied_on_database(user: &str, database: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'%' to database '{database}'");

@@ -113,6 +113,16 @@ impl Session {
                     }
                 }
             }
+            Need::Function { name } => {
+                let execute = Privileges::named("EXECUTE").unwrap_or(Privileges::ALL);
+                match rights.on(&name.database, None).has(execute) {
+                    true => Ok(()),
+                    false => {
+                        let account = (self.user.as_str(), self.host.as_str());
+                        Err(SqlError::denied_on_routine(account, &name.database, &name.table))
+                    }
+                }
+            }
             Need::Any { database } => match rights.reaches(database) {
                 true => Ok(()),
                 false => Err(SqlError::denied_on_database(&self.user, database)),

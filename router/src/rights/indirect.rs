@@ -1,0 +1,93 @@
+//! Privileges on what a statement reaches indirectly: files and stored functions through calls, and
+//! files and other tables through table options.
+
+use super::{Asked, Need};
+use crate::{
+    lexer::{TokenKind, Tokens},
+    parse::Pieces,
+    places,
+    plan::TableName,
+};
+use shardline_model::rights::Privileges;
+use std::ops::Range;
+
+/// Words after which a name with a parenthesis is a table or an index. All are reserved, so no
+/// column or alias can pass for one.
+const BEFORE_OTHER_NAMES: &[&str] =
+    &["INSERT", "REPLACE", "IGNORE", "INTO", "TABLE", "KEY", "INDEX", "REFERENCES"];
+
+impl Asked<'_> {
+    /// The functions that a text calls; `database` is that of unqualified names.
+    pub(super) fn of_calls(&mut self, pieces: &Pieces<'_>, database: Option<&str>) {
+        for name in calls(pieces) {
+            self.of_file_function(pieces, &name);
+            let Some((database, function)) = places::named(pieces, &name, database) else {
+                continue;
+            };
+            if self.catalog.function(&database, &function).is_some() {
+                self.add(Need::Function { name: TableName { database, table: function } });
+            }
+        }
+    }
+
+    /// A built-in function can also be called by its quoted name.
+    fn of_file_function(&mut self, pieces: &Pieces<'_>, name: &Range<usize>) {
+        let function = pieces.identifier(name.end - 1);
+        if function.is_some_and(|function| function.eq_ignore_ascii_case("LOAD_FILE")) {
+            self.everywhere(Privileges::FILE);
+        }
+    }
+
+    /// The column defaults and options of a table in `database`.
+    pub(super) fn of_table_definition(&mut self, tokens: &Tokens<'_>, database: &str) {
+        let pieces = Pieces::from_tokens(tokens);
+        for name in calls(&pieces) {
+            self.of_file_function(&pieces, &name);
+        }
+        for index in 0..pieces.len() {
+            if pieces.is_any_word(index, &["DATA", "INDEX"]) && is_directory(&pieces, index + 1) {
+                self.everywhere(Privileges::FILE);
+            }
+            if let Some(list) = merged_tables(&pieces, index) {
+                let all = Privileges::SELECT.with(Privileges::UPDATE).with(Privileges::DELETE);
+                for item in pieces.split_commas(list) {
+                    self.of_table_at(&pieces, item.start, database, all);
+                }
+            }
+        }
+    }
+
+    /// An unqualified name may be resolved in the table's database or the session's.
+    fn of_table_at(&mut self, pieces: &Pieces<'_>, at: usize, own: &str, privileges: Privileges) {
+        let Some(name) = places::name_at(pieces, at) else { return };
+        for database in [Some(own), self.view.database] {
+            if let Some((database, table)) = places::named(pieces, &name, database) {
+                self.table(&database, &table, privileges);
+            }
+        }
+    }
+}
+
+/// The names that are followed by an argument list.
+fn calls<'p>(pieces: &'p Pieces<'_>) -> impl Iterator<Item = Range<usize>> + 'p {
+    let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
+    let names = opens.map(|end| match end >= 3 && pieces.is(end - 2, TokenKind::Dot) {
+        true => end - 3..end,
+        false => end - 1..end,
+    });
+    names.filter(|name| name.start == 0 || !pieces.is_any_word(name.start - 1, BEFORE_OTHER_NAMES))
+}
+
+/// Whether `DIRECTORY [=] 'path'` starts at `index`.
+fn is_directory(pieces: &Pieces<'_>, index: usize) -> bool {
+    pieces.is_word(index, "DIRECTORY") && !pieces.is(index + 1, TokenKind::LeftParen)
+}
+
+/// The list of a MERGE table's `UNION [=] (table, ..)` that starts at `index`.
+fn merged_tables(pieces: &Pieces<'_>, index: usize) -> Option<Range<usize>> {
+    let open = index + 1 + usize::from(pieces.is(index + 1, TokenKind::Equal));
+    let is_list = pieces.is_word(index, "UNION")
+        && pieces.is(open, TokenKind::LeftParen)
+        && !pieces.is_any_word(open + 1, &["SELECT", "WITH", "VALUES", "TABLE"]);
+    is_list.then(|| open + 1..pieces.behind_parenthesis(open) - 1)
+}
