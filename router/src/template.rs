@@ -276,6 +276,11 @@ impl Template {
         &self.holds.locked
     }
 
+    /// Those of the locked tables that it may change.
+    pub fn locked_written_tables(&self) -> &[TableId] {
+        &self.holds.locked_written
+    }
+
     /// What an account must be allowed for it. The text, the view and the catalog are those that it was made from, or
     /// others of the same kind.
     pub fn needs(&self, sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> &[Need] {

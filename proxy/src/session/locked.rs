@@ -175,21 +175,25 @@ impl Session {
         let traits = template.traits();
         let writes = traits.writes || traits.locks;
         let locked = template.locked_tables();
-        let waits = self.locks_in_the_way(locked, writes, catalog).map_err(Unplanned::Refused)?;
+        // A locking read needs a WRITE lock on every table; a write, on its targets.
+        let written = if traits.writes { template.locked_written_tables() } else { locked };
+        let waits = self.locks_in_the_way(locked, writes.then_some(written), catalog);
+        let waits = waits.map_err(Unplanned::Refused)?;
         if waits.is_empty() { Ok(()) } else { Err(Unplanned::Locked(waits)) }
     }
 
+    /// `written` is None for a plain read.
     fn locks_in_the_way(
         &self,
         tables: &[TableId],
-        writes: bool,
+        written: Option<&[TableId]>,
         catalog: &Catalog,
     ) -> Result<SmallVec<[SeenLock; 1]>, SqlError> {
-        let mut waits = SmallVec::new();
+        let (mut waits, writes) = (SmallVec::new(), written.is_some());
         let own = self.table_lock.map(|lock| lock.seen);
         for (holder, lock) in &catalog.table_locks {
             if own == Some((*holder, lock.since)) {
-                check_own(tables, writes, lock, catalog)?;
+                check_own(written, lock, catalog)?;
             } else if lock.keeps_off(tables.iter().copied(), writes) && !self.was_before(lock) {
                 waits.push((*holder, lock.since));
             }
@@ -227,7 +231,7 @@ impl Session {
                 return Ok(());
             }
             let tables = tables_of(kind, &catalog);
-            let waits = self.locks_in_the_way(&tables, true, &catalog)?;
+            let waits = self.locks_in_the_way(&tables, Some(&tables), &catalog)?;
             drop(catalog);
             if waits.is_empty() {
                 return Ok(());
@@ -239,14 +243,11 @@ impl Session {
 
 /// The holder of a READ lock writes nothing there.
 fn check_own(
-    tables: &[TableId],
-    writes: bool,
+    written: Option<&[TableId]>,
     lock: &TableLock,
     catalog: &Catalog,
 ) -> Result<(), SqlError> {
-    if !writes {
-        return Ok(());
-    }
+    let Some(tables) = written else { return Ok(()) };
     if lock.everything {
         return Err(SqlError::conflicting_read_lock());
     }

@@ -40,6 +40,8 @@ pub(crate) struct Holds {
     spread_tables: Waits,
     /// Tables that the statement may name and that sessions have locked.
     pub(crate) locked: SmallVec<[TableId; 1]>,
+    /// Those of them that it may change.
+    pub(crate) locked_written: SmallVec<[TableId; 1]>,
     /// Some session lets nobody write.
     pub(crate) kept_off: bool,
     /// What is known without values: the statement is bound already.
@@ -76,6 +78,14 @@ impl Holds {
         let is_locked = |id: &TableId| locks.values().any(|lock| lock.tables.contains_key(id));
         let tables = untold::tables(context);
         self.locked = tables.iter().map(|table| table.id).filter(is_locked).collect();
+        if !self.locked.is_empty() {
+            let needs = crate::rights::needs(context.pieces.sql, context.view, context.catalog);
+            let written = tables.iter().filter(|table| match &needs {
+                Ok(needs) => needs.iter().any(|need| need.writes(table)),
+                Err(_) => true,
+            });
+            self.locked_written = written.map(|table| table.id).filter(is_locked).collect();
+        }
         self.kept_off = locks.values().any(|lock| lock.everything);
     }
 
