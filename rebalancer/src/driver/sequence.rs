@@ -13,7 +13,8 @@ use shardline_model::{
     id::MoveId,
 };
 
-/// Lets the cluster's sequence of a table that is spread anew begin behind its highest id.
+/// Lets the cluster's sequence of a table that is spread anew begin behind every id that its server
+/// has generated, including those of deleted rows.
 ///
 /// # Errors
 /// Why that cannot be done.
@@ -38,18 +39,18 @@ pub(super) async fn advance(
         return Ok(());
     };
     let shard = catalog.shards.get(shard).ok_or("its shard is gone")?;
-    let sql = format!(
-        "SELECT MAX({}) FROM {}.{}",
-        quoted(&column.name),
-        quoted(&table.database),
-        quoted(&table.name)
-    );
+    let name = format!("{}.{}", quoted(&table.database), quoted(&table.name));
     let endpoint = driver.endpoint(&shard.primary);
-    let highest = async {
+    let asked = async {
         let mut session = Session::open(Side::Source, &endpoint, READING).await?;
-        session.one("the highest id of a table", &sql).await
+        let sql = format!("SELECT MAX({}) FROM {name}", quoted(&column.name));
+        let highest = session.one("the highest id of a table", &sql).await?.text(0);
+        // MySQL caches the counter that information_schema shows.
+        let sql = format!("SHOW CREATE TABLE {name}");
+        let definition = session.one("the AUTO_INCREMENT value of a table", &sql).await?.text(1);
+        Ok::<_, crate::MoveError>((highest, definition.as_deref().and_then(counter)))
     };
-    let highest = highest.await.map_err(|error| error.to_string())?.text(0);
+    let (highest, counter) = asked.await.map_err(|error| error.to_string())?;
     let highest = match highest {
         // No row yet.
         None => 0,
@@ -58,6 +59,19 @@ pub(super) async fn advance(
         })?,
     };
     let next = u64::try_from(highest.max(0)).unwrap_or(u64::MAX).saturating_add(1);
+    let next = next.max(counter.unwrap_or(1));
     let reserved = driver.meta.reserve(one.table, 1, Some(next)).await;
     reserved.map(|_| ()).map_err(|error| error.to_string())
+}
+
+/// The AUTO_INCREMENT option in the result of SHOW CREATE TABLE; absent while it is 1.
+fn counter(definition: &str) -> Option<u64> {
+    // Line breaks in comments are escaped, so this is the line of the table options.
+    let (_, options) = definition.rsplit_once("\n) ")?;
+    let before_comment = options.split('\'').next()?;
+    before_comment
+        .split_whitespace()
+        .find_map(|word| word.strip_prefix("AUTO_INCREMENT="))?
+        .parse()
+        .ok()
 }
