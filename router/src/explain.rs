@@ -6,16 +6,36 @@ use crate::plan::{
     Plan, Portion, Refusal, Rehearsal, Scatter, SessionStatement, ShardSql, ShardStatement, Single,
     SortColumn, TableName, Target, Traits, Whole, Write,
 };
+use shardline_model::{catalog::Catalog, id::ShardId};
 use std::fmt::{self, Display, Formatter};
 
+/// What a shard is called.
+type Names<'a> = &'a dyn Fn(ShardId) -> String;
+
+/// Shows shards by their ids, for lack of a catalog.
 impl Display for Plan {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        self.explain(f, &|shard| shard.to_string())
+    }
+}
+
+impl Plan {
+    /// The text form, with the names that the shards have in `catalog`.
+    pub fn describe(&self, catalog: &Catalog) -> String {
+        let name = |id: ShardId| match catalog.shards.get(&id) {
+            Some(shard) => shard.name.clone(),
+            None => id.to_string(),
+        };
+        fmt::from_fn(|f| self.explain(f, &name)).to_string()
+    }
+
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         match self {
-            Self::Single(single) => single.fmt(f),
-            Self::Scatter(scatter) => scatter.fmt(f),
-            Self::Compute(compute) => compute.fmt(f),
-            Self::Write(write) => write.fmt(f),
-            Self::Rehearse(rehearsal) => rehearsal.fmt(f),
+            Self::Single(single) => single.explain(f, name),
+            Self::Scatter(scatter) => scatter.explain(f, name),
+            Self::Compute(compute) => compute.explain(f, name),
+            Self::Write(write) => write.explain(f, name),
+            Self::Rehearse(rehearsal) => rehearsal.explain(f, name),
             Self::Ddl(ddl) => ddl.fmt(f),
             Self::Session(SessionStatement::ShowWhere { show, condition }) => {
                 let [show, condition] = [show, condition].map(|text| String::from_utf8_lossy(text));
@@ -27,10 +47,10 @@ impl Display for Plan {
     }
 }
 
-impl Display for Single {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl Single {
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         match self.target {
-            Target::Shard(shard) => write!(f, "single on {shard}")?,
+            Target::Shard(shard) => write!(f, "single on {}", name(shard))?,
             Target::Any => write!(f, "single on any shard")?,
         }
         traits(f, self.traits)?;
@@ -45,19 +65,19 @@ impl Display for Single {
     }
 }
 
-impl Display for Scatter {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl Scatter {
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "scatter over {}: {}", shards(self.parts.len()), self.reason)?;
         traits(f, self.traits)?;
-        parts(f, &self.parts)?;
+        parts(f, name, &self.parts)?;
         self.merge.fmt(f)
     }
 }
 
-impl Display for Compute {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl Compute {
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         match self.home {
-            Some(shard) => write!(f, "compute on the server of {shard}")?,
+            Some(shard) => write!(f, "compute on the server of {}", name(shard))?,
             None => write!(f, "compute on the server of any shard")?,
         }
         traits(f, self.statement.traits)?;
@@ -69,16 +89,16 @@ impl Display for Compute {
             write!(f, "\n  fill {database}.{table}")?;
             match fetch.whole {
                 Whole::Nowhere => {}
-                Whole::On(shard) => write!(f, " unless that is {shard}")?,
+                Whole::On(shard) => write!(f, " unless that is {}", name(shard))?,
                 Whole::Everywhere => write!(f, " when in a transaction")?,
             }
             match fetch.portions.as_slice() {
-                [] => fill(f, &fetch.parts)?,
-                [portion] => self.portion(f, portion)?,
+                [] => fill(f, name, &fetch.parts)?,
+                [portion] => self.portion(f, name, portion)?,
                 several => {
                     for (number, portion) in several.iter().enumerate() {
                         write!(f, "\n    for reference {}", number + 1)?;
-                        self.portion(f, portion)?;
+                        self.portion(f, name, portion)?;
                     }
                 }
             }
@@ -86,7 +106,7 @@ impl Display for Compute {
         for groups in &self.groups {
             let TableName { database, table } = &groups.table;
             write!(f, "\n  fill {database}.{table} with groups")?;
-            parts(f, &groups.scatter.parts)?;
+            parts(f, name, &groups.scatter.parts)?;
             groups.scatter.merge.fmt(f)?;
         }
         for (TableName { database, table }, _) in &self.views {
@@ -96,8 +116,8 @@ impl Display for Compute {
     }
 }
 
-impl Display for Rehearsal {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl Rehearsal {
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "rehearse on the server of any shard: {}", self.reason)?;
         traits(f, self.compute.statement.traits)?;
         if let ShardSql::Edited { sql, .. } = &self.compute.statement.sql {
@@ -106,11 +126,11 @@ impl Display for Rehearsal {
         for fetch in &self.compute.fetches {
             let TableName { database, table } = &fetch.table;
             write!(f, "\n  fill {database}.{table}")?;
-            fill(f, &fetch.parts)?;
+            fill(f, name, &fetch.parts)?;
         }
         for outcome in &self.outcomes {
             let TableName { database, table } = &outcome.table;
-            let to: Vec<String> = outcome.shards.iter().map(ToString::to_string).collect();
+            let to: Vec<String> = outcome.shards.iter().map(|shard| name(*shard)).collect();
             write!(f, "\n  then write {database}.{table} on {}", to.join(", "))?;
         }
         Ok(())
@@ -118,8 +138,8 @@ impl Display for Rehearsal {
 }
 
 impl Compute {
-    fn portion(&self, f: &mut Formatter<'_>, portion: &Portion) -> fmt::Result {
-        fill(f, &portion.parts)?;
+    fn portion(&self, f: &mut Formatter<'_>, name: Names<'_>, portion: &Portion) -> fmt::Result {
+        fill(f, name, &portion.parts)?;
         for Among { column, of } in &portion.among {
             let Some(fetch) = self.fetches.get(of.fetch) else { continue };
             let Some(other) = fetch.columns.get(of.column) else { continue };
@@ -132,25 +152,25 @@ impl Compute {
     }
 }
 
-fn fill(f: &mut Formatter<'_>, parts: &[ShardStatement]) -> fmt::Result {
+fn fill(f: &mut Formatter<'_>, name: Names<'_>, parts: &[ShardStatement]) -> fmt::Result {
     for part in parts {
-        write!(f, "\n    {}: {}", part.shard, one_line(&part.sql))?;
+        write!(f, "\n    {}: {}", name(part.shard), one_line(&part.sql))?;
     }
     Ok(())
 }
 
-impl Display for Write {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+impl Write {
+    fn explain(&self, f: &mut Formatter<'_>, name: Names<'_>) -> fmt::Result {
         write!(f, "write on {}: {}", shards(self.parts.len()), self.reason)?;
         insert_id(f, self.insert_id)?;
         match self.affected {
             Affected::Sum => write!(f, "\n  affected rows: the sum")?,
             Affected::Copies => write!(f, "\n  affected rows: of one copy")?,
         }
-        parts(f, &self.parts)?;
+        parts(f, name, &self.parts)?;
         for index in &self.indexes {
             write!(f, "\n  then global index {}", index.index)?;
-            parts(f, &index.parts)?;
+            parts(f, name, &index.parts)?;
         }
         for follow in &self.follows {
             write!(
@@ -267,9 +287,9 @@ fn list<T: Display>(items: &[T]) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-fn parts(f: &mut Formatter<'_>, parts: &[ShardStatement]) -> fmt::Result {
+fn parts(f: &mut Formatter<'_>, name: Names<'_>, parts: &[ShardStatement]) -> fmt::Result {
     for part in parts {
-        write!(f, "\n  {}: {}", part.shard, one_line(&part.sql))?;
+        write!(f, "\n  {}: {}", name(part.shard), one_line(&part.sql))?;
     }
     Ok(())
 }

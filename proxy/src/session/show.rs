@@ -375,7 +375,7 @@ pub(crate) fn explained(
         _ => &[],
     };
     if first.is_empty() {
-        let mut lines: Vec<String> = plan.to_string().lines().map(str::to_owned).collect();
+        let mut lines: Vec<String> = plan.describe(catalog).lines().map(str::to_owned).collect();
         let literals = scratch.literals();
         let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
         let lookup = template.lookup(&input).filter(|_| matches!(plan, Plan::Scatter(_)));
@@ -385,7 +385,9 @@ pub(crate) fn explained(
                 lookup.index
             ));
             let asked = lookup.parts.iter();
-            let asked = asked.map(|part| (part.shard, String::from_utf8_lossy(&part.sql)));
+            let asked = asked.map(|part| {
+                (super::shared::shard_name(catalog, part.shard), String::from_utf8_lossy(&part.sql))
+            });
             lines.extend(asked.map(|(shard, sql)| format!("    {shard}: {sql}")));
         }
         let parts = parts(&plan, sql, catalog);
