@@ -461,6 +461,15 @@ impl SqlError {
         Self::new(number, state, "procedure", RetryClass::Never, text.to_owned())
     }
 
+    /// Statements or procedure calls run inside one another too deeply; a server's stack overrun.
+    pub(crate) fn nested_too_deeply(limit: u16) -> Self {
+        let text = format!(
+            "Thread stack overrun: more than {limit} statements and procedure calls are nested; \
+             look for a block or procedure that executes itself"
+        );
+        Self::of_program(1436, b"HY000", &text)
+    }
+
     /// A variable that does not exist.
     pub fn unknown_variable(variable: &str) -> Self {
         Self::new(

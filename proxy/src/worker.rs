@@ -101,6 +101,7 @@ impl Worker {
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new()
             .name(format!("proxy {number}"))
+            .stack_size(shardline_router::STACK_BYTES)
             .spawn(move || runtime.block_on(stop.triggered()))?;
         Ok(Self { handle, sessions: Arc::default(), thread })
     }

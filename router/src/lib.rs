@@ -18,6 +18,7 @@ pub mod load;
 pub mod naming;
 pub mod numbers;
 mod parse;
+pub use parse::STACK_BYTES;
 mod pieces;
 mod places;
 pub mod plan;

@@ -5,6 +5,7 @@
 //! be made right is "not understood".
 
 mod arguments;
+mod size;
 
 use crate::{dialect::ServerDialect, lexer::TokenKind, places, planner::sequence, word::Marks};
 use smallvec::SmallVec;
@@ -17,14 +18,7 @@ use sqlparser::{
 use std::ops::Range;
 
 pub(crate) use crate::pieces::Pieces;
-
-/// Deepest nesting of parentheses.
-const DEPTH_MAX: usize = 64;
-/// Most operators in one expression between two commas or parentheses: sqlparser's tree
-/// leans on one side, and is dropped by recursion.
-const OPERATORS_MAX: usize = 2_000;
-/// Most tokens that are parsed.
-const TOKENS_MAX: usize = 2_000_000;
+pub use size::STACK_BYTES;
 
 /// What a statement is not: analysed. It may still be right on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +36,12 @@ pub(crate) struct Parsed {
 
 /// Parses one statement.
 pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, NotUnderstood> {
-    check_size(pieces)?;
+    size::check(pieces)
+        .map_err(|what| NotUnderstood { reason: format!("the statement has {what}") })?;
     let tokens = tree_tokens(pieces)?;
     let dialect = ServerDialect;
     let mut parser = Parser::new(&dialect)
-        .with_recursion_limit(DEPTH_MAX * 4)
+        .with_recursion_limit(size::NESTING_MAX * 4)
         .with_tokens_with_locations(tokens);
     let statement = if pieces.is_word(0, "SELECT") {
         // What parse_statement does, without the copies of a Statement from hand to hand.
@@ -82,45 +77,6 @@ fn not_understood(pieces: &Pieces<'_>, error: &sqlparser::parser::ParserError) -
         .and_then(|(_, number)| number.trim().parse::<usize>().ok())
         .map_or(pieces.len(), |column| column.saturating_sub(1));
     NotUnderstood { reason: near(pieces, at) }
-}
-
-fn check_size(pieces: &Pieces<'_>) -> Result<(), NotUnderstood> {
-    let refuse = |what: &str| Err(NotUnderstood { reason: format!("the statement has {what}") });
-    if pieces.len() > TOKENS_MAX {
-        return refuse("too many tokens");
-    }
-    let mut operators = SmallVec::<[usize; 8]>::from_slice(&[0]);
-    for piece in pieces.iter() {
-        match piece.kind {
-            TokenKind::LeftParen => {
-                operators.push(0);
-                if operators.len() > DEPTH_MAX {
-                    return refuse("too many nested parentheses");
-                }
-            }
-            TokenKind::RightParen => {
-                operators.pop();
-                if operators.is_empty() {
-                    return refuse("a parenthesis that nothing opens");
-                }
-            }
-            TokenKind::Comma => {
-                if let Some(count) = operators.last_mut() {
-                    *count = 0;
-                }
-            }
-            _ => {
-                if let Some(count) = operators.last_mut() {
-                    *count += 1;
-                    // About two tokens an operator and its operand; names have more.
-                    if *count > OPERATORS_MAX * 4 {
-                        return refuse("too long an expression");
-                    }
-                }
-            }
-        }
-    }
-    Ok(())
 }
 
 fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood> {

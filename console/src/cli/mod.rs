@@ -161,6 +161,8 @@ fn runtime(name: &'static str, workers: usize) -> Result<tokio::runtime::Runtime
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .thread_name(name)
+        // The API plans statements too.
+        .thread_stack_size(shardline_router::STACK_BYTES)
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Reason::Failed, format!("cannot start threads: {error}")))

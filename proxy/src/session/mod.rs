@@ -28,6 +28,7 @@ mod maintain;
 mod moment;
 mod named;
 mod named_lock;
+mod nesting;
 mod noting;
 mod operations;
 mod parameters;
@@ -42,6 +43,7 @@ mod replicas;
 mod rewritten;
 mod rights;
 mod routine;
+mod row_counts;
 mod sample;
 pub(crate) mod schema;
 pub(crate) mod self_check;
@@ -159,6 +161,8 @@ pub(crate) struct Session {
     table_lock: Option<locked::HeldLock>,
     /// The procedures that it runs, the innermost last.
     called: Vec<TableName>,
+    /// How many statements and procedure calls are running inside one another.
+    nesting: u16,
     /// Rows that the running CALL has changed.
     affected: u64,
     /// The collation of texts in the innermost one.
@@ -235,6 +239,7 @@ impl Session {
             temporary: temporary::Temporary::default(),
             table_lock: None,
             called: Vec::new(),
+            nesting: 0,
             affected: 0,
             text_collation: String::new(),
             written: Written::default(),

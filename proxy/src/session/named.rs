@@ -6,11 +6,12 @@ use super::{
     answer::Protocol,
     failure::Failure,
     procedure::convert::{Cell, as_query},
+    row_counts,
 };
 use crate::error::SqlError;
 use bytes::Bytes;
 use shardline_router::{
-    lexer::{Lexer, SqlMode, TokenKind, Tokens},
+    lexer::{Lexer, SqlMode, TokenKind},
     naming,
     plan::{Argument, PreparedText, Refusal},
 };
@@ -178,11 +179,11 @@ pub(super) fn with_values(
     let is_parameter = |index: &usize| tokens.kind(*index) == Some(TokenKind::Parameter);
     let mut edits = Vec::with_capacity(values.len());
     for (index, value) in (0..tokens.len()).filter(is_parameter).zip(values) {
-        let (value, counts) = (value.as_ref(), counts_rows(&tokens, index));
-        if counts && value.starts_with(b"-") {
+        let value = value.as_ref();
+        let count = row_counts::is_at(&tokens, index).then(|| count_of(value)).flatten();
+        if count.is_some_and(|count| count < 0) {
             return Err(SqlError::wrong_arguments("EXECUTE"));
         }
-        let count = counts.then(|| count_of(value)).flatten();
         edits.push((
             tokens[index].span.range(),
             count.map_or_else(|| value.to_vec(), |count| count.to_string().into_bytes()),
@@ -191,27 +192,18 @@ pub(super) fn with_values(
     Ok(naming::replaced(sql, mode, edits))
 }
 
-/// Whether a parameter stands in LIMIT, which takes digits alone.
-fn counts_rows(tokens: &Tokens<'_>, index: usize) -> bool {
-    let is = |back: usize, word: &str| {
-        index.checked_sub(back).is_some_and(|index| tokens.is_keyword(index, word))
-    };
-    let behind_comma =
-        index.checked_sub(1).and_then(|before| tokens.kind(before)) == Some(TokenKind::Comma);
-    is(1, "LIMIT") || is(1, "OFFSET") || is(2, "FETCH") || (behind_comma && is(3, "LIMIT"))
-}
-
-/// The number that a variable's value is there.
-fn count_of(value: &[u8]) -> Option<u64> {
+/// The row count that a value, written as SQL, stands for.
+fn count_of(value: &[u8]) -> Option<i128> {
     let value = std::str::from_utf8(value).ok()?;
     if let Some(number) = value.strip_prefix("CAST(") {
         return number.strip_suffix(" AS UNSIGNED)")?.parse().ok();
     }
-    let text = unhex(value.strip_prefix("_utf8mb4 x'")?.split('\'').next()?.as_bytes())?;
-    let text = String::from_utf8(text).ok()?;
-    let digits = text.trim_start().split(|letter: char| !letter.is_ascii_digit()).next();
-    // As a server reads it: a text without digits is 0.
-    digits.map(|digits| digits.parse().unwrap_or(0))
+    if let Some(text) = value.strip_prefix('\'') {
+        return Some(row_counts::of_text(text));
+    }
+    let Some(hex) = value.strip_prefix("_utf8mb4 x'") else { return row_counts::of_number(value) };
+    let text = unhex(hex.split('\'').next()?.as_bytes())?;
+    Some(row_counts::of_text(&String::from_utf8_lossy(&text)))
 }
 
 #[cfg(test)]

@@ -30,6 +30,8 @@ pub(crate) struct Prepared {
     pub(super) database: Option<Box<str>>,
     /// How many `?` it has.
     pub(crate) parameters: usize,
+    /// Which of them are row counts; known from the first execution on.
+    pub(super) row_counts: Option<Box<[usize]>>,
     /// The parameter types of the last execution.
     pub(crate) types: Option<ParameterTypes>,
     /// What the last execution sent, when that had attributes.
@@ -138,6 +140,7 @@ impl Statements {
             }
         }
         let prepared = Prepared {
+            row_counts: None,
             sql,
             database: database.map(Into::into),
             parameters,

@@ -260,7 +260,13 @@ impl Session {
             // All values go with the command.
             (values, long) = (&brought, None);
         }
-        let literals = parameters::literals(types, values, self.mode.utf8);
+        let mut literals = parameters::literals(types, values, self.mode.utf8);
+        let find = || super::row_counts::parameters(&prepared.sql, self.mode);
+        for number in prepared.row_counts.get_or_insert_with(find).iter() {
+            if let Some(literal) = literals.get_mut(*number) {
+                super::row_counts::convert(literal);
+            }
+        }
         let statement = Statement {
             sql: &prepared.sql,
             protocol: Protocol::Binary,

@@ -21,8 +21,6 @@ use shardline_router::{
 use shardline_wire::column::ColumnDefinition;
 use std::sync::Arc;
 
-/// Procedures that call one another.
-const DEPTH_MAX: usize = 16;
 /// Steps between two looks at the client and its KILL.
 const STEPS: u32 = 512;
 
@@ -171,7 +169,10 @@ impl Session {
                 let database = database.as_deref().or(self.state.database());
                 let database = database.ok_or_else(SqlError::no_database)?.to_owned();
                 let name = TableName { database, table: name.clone() };
-                return Box::pin(self.enter_procedure(frame, name, arguments, protocol)).await;
+                let outer = self.nest()?;
+                let done = Box::pin(self.enter_procedure(frame, name, arguments, protocol)).await;
+                self.nesting = outer;
+                return done;
             }
             Instruction::Signal { again, state, message, number } => {
                 return self.signal(frame, *again, *state, message.as_ref(), number.as_ref()).await;
@@ -357,18 +358,7 @@ impl Session {
         protocol: Protocol,
     ) -> Result<(), Stopped> {
         let shown = format!("{}.{}", name.database, name.table);
-        if self.called.contains(&name) || self.called.len() >= DEPTH_MAX {
-            return Err(SqlError::of_program(
-                1456,
-                b"HY000",
-                &format!(
-                    "Recursive limit 0 (as set by the max_sp_recursion_depth variable) was exceeded for \
-                     routine {}",
-                    name.table
-                ),
-            )
-            .into());
-        }
+        self.check_recursion(&name).await?;
         let definition = self.definition(&name).await?;
         let procedure = definition.procedure.clone();
         let (expected, got) = (procedure.parameters.len(), arguments.len());
@@ -435,6 +425,26 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a call that would exceed the session's `max_sp_recursion_depth`.
+    async fn check_recursion(&mut self, name: &TableName) -> Result<(), Stopped> {
+        let depth = self.called.iter().filter(|running| *running == name).count();
+        if depth == 0 {
+            return Ok(());
+        }
+        let limit = self.cell(b"SELECT @@max_sp_recursion_depth").await?.value;
+        let limit = limit.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<usize>().ok());
+        let limit = limit.unwrap_or(0);
+        if depth <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "Recursive limit {limit} (as set by the max_sp_recursion_depth variable) was exceeded \
+             for routine {}",
+            name.table
+        );
+        Err(SqlError::of_program(1456, b"HY000", &text).into())
     }
 
     /// Whether an error ends all that runs, whoever would handle it.

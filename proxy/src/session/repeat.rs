@@ -54,7 +54,10 @@ impl Session {
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
         let was_open = self.transaction.is_open() && !planned.may_end_transaction();
-        match self.carry_out_again(planned, statement).await {
+        let outer = self.nest()?;
+        let done = self.carry_out_again(planned, statement).await;
+        self.nesting = outer;
+        match done {
             Err(Failure::Sql(error)) if was_open && !self.transaction.is_open() => {
                 Err(error.with_its_transaction().into())
             }

@@ -3,7 +3,9 @@
 mod characters;
 mod interface;
 mod large;
+mod limits;
 mod load_data;
+mod locks_and_ids;
 mod procedures;
 mod rehearsed;
 mod temporary;

@@ -71,10 +71,20 @@ proptest! {
 fn long_chains_do_not_overflow_the_stack() {
     let catalog = catalog::catalog(3);
     let run = move || {
-        for (operator, count) in [("OR", 50_000), ("AND", 50_000), ("OR", 1_900), ("+", 1_900)] {
+        for (operator, count) in [("OR", 50_000), ("AND", 50_000), ("OR", 6_600), ("+", 6_600)] {
             let chain = vec!["id = 1"; count].join(&format!(" {operator} "));
             let sql = format!("SELECT * FROM accounts WHERE {chain}");
             let _ = plan(&Case::default(), &catalog, sql.as_bytes());
+        }
+        for count in [19_900, 100_000] {
+            let (sum, union) = ("+1".repeat(count), " UNION ALL SELECT 1, 2".repeat(count));
+            for sql in [
+                format!("SELECT SUM(id{sum}) FROM accounts GROUP BY id{sum}"),
+                format!("UPDATE accounts SET owner = id{sum} WHERE id = 1{sum}"),
+                format!("SELECT 1 FROM accounts JOIN (SELECT 1 a, 2 b{union}) x ON x.a = id"),
+            ] {
+                let _ = plan(&Case::default(), &catalog, sql.as_bytes());
+            }
         }
         for depth in [60, 100_000] {
             let sql = format!("SELECT {}1{} FROM accounts", "(".repeat(depth), ")".repeat(depth));
@@ -88,7 +98,7 @@ fn long_chains_do_not_overflow_the_stack() {
             let _ = plan(&Case::default(), &catalog, sql.as_bytes());
         }
     };
-    std::thread::Builder::new().stack_size(2 << 20).spawn(run).unwrap().join().unwrap();
+    std::thread::Builder::new().stack_size(crate::STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
 /// A template made from one text is bound to another of the same fingerprint.
