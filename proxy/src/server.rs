@@ -231,10 +231,10 @@ fn bind_socket(path: &Path) -> io::Result<UnixListener> {
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    match std::fs::remove_file(path) {
-        Ok(()) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    // Any other file stays, and makes the bind fail.
+    let is_socket = std::os::unix::fs::FileTypeExt::is_socket;
+    if std::fs::symlink_metadata(path).is_ok_and(|found| is_socket(&found.file_type())) {
+        std::fs::remove_file(path)?;
     }
     UnixListener::bind(path)
 }

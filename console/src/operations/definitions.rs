@@ -66,7 +66,7 @@ pub(super) async fn bring(
     target: &mut Server,
 ) -> Result<bool, OperationError> {
     let databases: Vec<String> = catalog.databases.keys().cloned().collect();
-    drop_strange_databases(&databases, target).await?;
+    refuse_other_databases(&databases, target).await?;
     for name in &databases {
         let shown =
             source.texts(&format!("SHOW CREATE DATABASE {}", quote_identifier(name))).await?;
@@ -104,8 +104,21 @@ pub(super) async fn besides_tables(
     Ok(all)
 }
 
-/// Databases that the cluster does not have are an earlier attempt's, or somebody's own.
-async fn drop_strange_databases(
+/// The kind and name of every table, view and stored program in a database.
+pub(super) async fn objects(
+    database: &str,
+    server: &mut Server,
+) -> Result<Vec<(&'static str, String)>, OperationError> {
+    let mut all = Vec::new();
+    for kind in [&TABLES, &VIEWS].into_iter().chain(&OTHERS) {
+        let names = server.texts(&format!("{}{}", kind.list, quoted(database))).await?;
+        all.extend(names.into_iter().flatten().map(|name| (kind.word, name)));
+    }
+    Ok(all)
+}
+
+/// Refuses a server that has tables in databases which the cluster does not have. Changes nothing.
+pub(super) async fn refuse_other_databases(
     databases: &[String],
     target: &mut Server,
 ) -> Result<(), OperationError> {
@@ -121,9 +134,8 @@ async fn drop_strange_databases(
                 "not_empty",
                 format!("the new server has a database {name} with tables that the cluster does not know"),
             )
-            .hint("take an empty server, or drop that database there"));
+            .hint("use an empty server"));
         }
-        target.run(&format!("DROP DATABASE {}", quote_identifier(&name))).await?;
     }
     Ok(())
 }

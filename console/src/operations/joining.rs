@@ -2,7 +2,9 @@
 //! tables by copy and change stream; then the catalog has it as joining, so that every change reaches it;
 //! and when nothing older is on its way it serves. It owns nothing yet; a plan gives it data.
 
-use super::{OperationError, Operations, ShardView, definitions, servers::Server, unix_s};
+use super::{
+    OperationError, Operations, ShardView, definitions, new_server, servers::Server, unix_s,
+};
 use serde::{Deserialize, Serialize};
 use shardline_model::{
     catalog::{Apart, Catalog, ServerAddress, Shard, TableKind},
@@ -77,7 +79,8 @@ impl Operations {
         let mut from = self.server(&source.name, &source.primary).await?;
         if !joining {
             self.refuse_known_server(&catalog, &primary)?;
-            clean(&catalog, &mut target).await?;
+            self.refuse_same_server(&catalog, &mut target).await?;
+            new_server::prepare(&catalog, &mut target).await?;
         }
         definitions::bring(&catalog, &mut from, &mut target).await?;
         let mut copying = self.copying(&request.name, &catalog, &source, &primary)?;
@@ -278,33 +281,6 @@ async fn end_stream(
         format!("broadcast tables are written all the time{why}"),
     )
     .hint("look for long transactions with SHOW PROCESSLIST, and run it again"))
-}
-
-/// Empties a server that no catalog knows: what an attempt that was broken off has left there.
-async fn clean(catalog: &Catalog, target: &mut Server) -> Result<(), OperationError> {
-    for name in catalog.databases.keys() {
-        let rows = "SELECT table_name FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND \
-                    table_schema = ";
-        let tables = target.texts(&format!("{rows}{}", super::servers::quoted(name))).await?;
-        for table in tables.into_iter().flatten() {
-            let is_broadcast =
-                catalog.table(name, &table).is_some_and(|table| table.kind == TableKind::Broadcast);
-            let full = format!("{}.{}", quote_identifier(name), quote_identifier(&table));
-            if !is_broadcast
-                && !target.rows(&format!("SELECT 1 FROM {full} LIMIT 1")).await?.is_empty()
-            {
-                return Err(OperationError::precondition(
-                    "not_empty",
-                    format!(
-                        "the new server has rows in {name}.{table} that the cluster does not know"
-                    ),
-                )
-                .hint("take an empty server, or drop that database there"));
-            }
-        }
-        target.run(&format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))).await?;
-    }
-    Ok(())
 }
 
 /// All broadcast tables.

@@ -26,6 +26,7 @@ pub mod zones;
 
 mod goals;
 mod measure;
+mod new_server;
 mod rebalance;
 mod samples;
 pub(crate) mod together;

@@ -9,12 +9,14 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{
     fs,
     hash::{BuildHasher, RandomState},
-    os::unix::fs::{DirBuilderExt, MetadataExt},
+    os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
 /// Marks a folder as ours and holds what it remembers.
 const MARKER: &str = "shardline.json";
+/// Marks a folder that was empty when `up` took it, until the marker is written.
+const CLAIM: &str = "shardline.claim";
 /// Locked by the process that runs the cluster.
 const LOCK: &str = "lock";
 /// Written by the process that runs the cluster.
@@ -22,7 +24,8 @@ const RUN: &str = "run.json";
 /// The token by which commands on this machine call the API.
 pub const CONSOLE_TOKEN: &str = "console.token";
 /// Everything that a folder may hold, for removal.
-const ENTRIES: [&str; 14] = [
+const ENTRIES: [&str; 15] = [
+    CLAIM,
     "template",
     "template.draft",
     "template.sql",
@@ -236,18 +239,25 @@ impl Folder {
             .create(root)
             .map_err(|error| file_failure("create", root, &error))?;
         let root = root.canonicalize().map_err(|error| file_failure("open", root, &error))?;
+        let claim = root.join(CLAIM);
+        if claim.is_file() {
+            return Ok(Self { root });
+        }
         let strange = fs::read_dir(&root)
             .map_err(|error| file_failure("read", &root, &error))?
             .flatten()
             .map(|entry| entry.file_name().to_string_lossy().into_owned())
-            .find(|name| !ENTRIES.contains(&name.as_str()) && name != BACKUPS);
+            .find(|name| name != BACKUPS && name != CLAIM);
         match strange {
             Some(name) => Err(Failure::new(
                 Reason::Precondition,
                 format!("{} was not made by shardline (it holds {name})", root.display()),
             )
             .hint("choose another folder with --dir")),
-            None => Ok(Self { root }),
+            None => {
+                fs::write(&claim, "").map_err(|error| file_failure("create", &claim, &error))?;
+                Ok(Self { root })
+            }
         }
     }
 
@@ -300,7 +310,10 @@ impl Folder {
 
     /// Remembers a state.
     pub fn save(&self, state: &FolderState) -> Result<(), Failure> {
-        self.write(MARKER, state)
+        self.write(MARKER, state)?;
+        // A claim beside the marker has no effect.
+        fs::remove_file(self.path(CLAIM)).ok();
+        Ok(())
     }
 
     /// What the running process says of itself. Believe it only while the folder is locked.
@@ -349,11 +362,14 @@ impl Folder {
             fs::remove_dir_all(socket_folder).ok();
         }
         // The marker goes last: an interrupted removal can be taken up again.
-        let sockets = fs::read_dir(&self.root).into_iter().flatten().flatten();
-        let sockets = sockets
+        let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
+        let sockets = entries
+            .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()))
             .map(|entry| entry.file_name().to_string_lossy().into_owned())
-            .filter(|name| name.ends_with(".sock") || name.ends_with(".new"));
-        let names: Vec<String> = sockets.chain(ENTRIES.map(str::to_owned)).collect();
+            .filter(|name| name.ends_with(".sock"));
+        let drafts = ENTRIES.into_iter().map(|name| Path::new(name).with_extension("new"));
+        let drafts = drafts.map(|draft| draft.display().to_string());
+        let names: Vec<String> = sockets.chain(drafts).chain(ENTRIES.map(str::to_owned)).collect();
         for name in names.iter().map(String::as_str).chain([MARKER]) {
             let path = self.path(name);
             let removed =
@@ -439,6 +455,26 @@ mod tests {
         assert!(!root.join("shards").exists());
         fs::remove_file(root.join("mine.txt")).expect("removed");
         Folder::open_or_take(&root).expect("backups are in nobody's way");
+    }
+
+    #[test]
+    fn a_users_files_are_not_taken_for_ours_by_their_names() {
+        for name in ENTRIES.into_iter().filter(|name| *name != CLAIM) {
+            let root = tempfile::tempdir().expect("tempdir");
+            fs::create_dir(root.path().join(name)).expect("folder");
+            Folder::open_or_take(root.path()).expect_err(name);
+        }
+        let root = tempfile::tempdir().expect("tempdir");
+        let folder = Folder::open_or_take(root.path()).expect("empty");
+        fs::create_dir(folder.path("logs")).expect("folder");
+        Folder::open_or_take(root.path()).expect("a failed first start can be repeated");
+        folder.save(&folder.new_state("bank")).expect("saved");
+        for name in ["notes.new", "notes.sock", "shardline.new"] {
+            fs::write(folder.path(name), "x").expect("file");
+        }
+        let mut left = folder.purge().expect("purged");
+        left.sort();
+        assert_eq!(left, ["notes.new", "notes.sock"]);
     }
 
     #[test]

@@ -229,7 +229,8 @@ impl Drive {
         if let SchemaObject::Table(_, name) = &makes {
             self.error = Some(SqlError::table_exists(name).on_shard(
                 &crate::session::shared::shard_name(&self.shared.meta.catalog(), *shard),
-                "the catalog does not know it: drop it there",
+                "that server has a table of this name which Shardline did not create, and nothing \
+                 was changed; choose another name, or rename the table on that server",
             ));
         }
         Some(*shard)

@@ -5,6 +5,7 @@ mod api;
 mod computing;
 mod growing;
 mod load;
+mod new_server;
 mod replaced;
 mod steering;
 mod tables;
