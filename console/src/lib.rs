@@ -8,6 +8,10 @@
 //! what somebody must know of now; `web` is
 //! what browsers get; `traces` takes statements to a collector of them.
 
+// First, since its macros are used by all that follow.
+#[macro_use]
+mod terminal;
+
 pub mod certificates;
 pub mod cli;
 pub mod exit;
@@ -25,6 +29,7 @@ pub mod up;
 pub mod alarms;
 pub mod archive;
 pub mod backup;
+mod http;
 mod traces;
 
 pub mod api;

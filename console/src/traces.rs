@@ -24,10 +24,10 @@ const CLIENT: u8 = 3;
 /// Sends what there is every second, until it is told to stop. What a collector does not take is lost.
 pub(crate) async fn send(collector: String, inside: Inside, meta: Arc<MetaClient>, stop: Shutdown) {
     let url = format!("{}{PATH}", collector.trim_end_matches('/'));
-    let client = reqwest::Client::builder().timeout(REQUEST_MAX).build();
+    let client = crate::http::client(REQUEST_MAX);
     let client = match client {
         Ok(client) => client,
-        Err(error) => return tracing::error!(error = chain(&error), "no traces are sent"),
+        Err(error) => return tracing::error!(error, "no traces are sent"),
     };
     let mut fails = false;
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {

@@ -94,7 +94,9 @@ async fn told(bodies: &mut mpsc::Receiver<Value>, rule: &str, state: &str) -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> {
-    let mut cluster = UpCluster::start(&["--shards", "2"], None).await?;
+    // A machine without CA certificates.
+    let no_roots = [("SSL_CERT_FILE", "/dev/null"), ("SSL_CERT_DIR", "/nonexistent")];
+    let mut cluster = UpCluster::start_with(&["--shards", "2"], None, &no_roots).await?;
     let (url, mut bodies) = receiver().await?;
     let url = format!("{url}/alarms?token=hush");
     ends_with(&cluster, 0, &["alarm", "receiver", "set", "ops", "--url", &url]).await?;
@@ -131,6 +133,9 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     let open = json(&cluster, &["alarm", "list"]).await?;
     ensure!(open["items"].as_array().is_some_and(|all| all.len() == 1), "{open}");
     let id = open["items"][0]["id"].as_u64().context("a number")?.to_string();
+    let health = json(&cluster, &["cluster", "show"]).await?["health"].take();
+    let reasons = health["reasons"].as_array().context("reasons")?;
+    ensure!(reasons.iter().any(|reason| reason["code"] == "alarm"), "{health}");
     let mine =
         json(&cluster, &["alarm", "ack", &id, "--owner", "li.wei", "--note", "on it"]).await?;
     ensure!(mine["owner"] == "li.wei" && mine["note"] == "on it", "{mine}");
@@ -141,6 +146,8 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     ends_with(&cluster, 0, &["alarm", "silence", "end", &silence]).await?;
 
     tokio::fs::rename(&away, &data).await?;
+    let body = told(&mut bodies, "server_restarted", "raised").await?;
+    ensure!(body["alarm"]["subject"].as_str().is_some_and(|it| it.starts_with("s2 ")), "{body}");
     let body = told(&mut bodies, "server_down", "resolved").await?;
     ensure!(body["alarm"]["owner"] == "li.wei", "{body}");
     wait::until("there is no alarm", SOON, || async {

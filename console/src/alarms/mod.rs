@@ -7,7 +7,9 @@ pub mod rule;
 pub mod rules;
 
 pub mod board;
+pub mod events;
 pub mod receiver;
+pub mod robot;
 
 pub use alarm::{Alarm, Silence};
 pub use board::{Board, Command};

@@ -1,7 +1,7 @@
 //! Tells others of alarms: one HTTP request to an address that an operator has set, in the form that its receiver
 //! reads, or one e-mail.
 
-use super::Alarm;
+use super::{Alarm, robot};
 use crate::exit::chain;
 use lettre::{
     AsyncSmtpTransport, AsyncTransport, Tokio1Executor,
@@ -11,13 +11,15 @@ use reqwest::{Url, header::CONTENT_TYPE};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The pauses before it is tried again; then it is given up.
 const PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
 /// How long one attempt may take.
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
+/// How much of a response is read, in bytes.
+const RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The longest address, in bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
@@ -97,6 +99,9 @@ impl Receiver {
     /// Why not.
     pub fn check(&self) -> Result<(), String> {
         let url = self.place()?;
+        if robot::secret(&url).is_some() && !matches!(self.form, Form::Dingtalk | Form::Feishu) {
+            return Err("only the forms dingtalk and feishu take a signing secret".to_owned());
+        }
         if is_mail(&url) { self.people().map(|_| ()) } else { Ok(()) }
     }
 
@@ -158,13 +163,26 @@ impl Receiver {
         told.map_err(|_| format!("no answer within {} s", ATTEMPT_MAX.as_secs()))?
     }
 
-    async fn post(&self, url: Url, message: &Message) -> Result<(), String> {
+    async fn post(&self, mut url: Url, message: &Message) -> Result<(), String> {
         // What stands in an address may be secret.
         let failed = |error: reqwest::Error| chain(&error.without_url());
-        let request = reqwest::Client::new().post(url).header(CONTENT_TYPE, "application/json");
-        let answer = request.body(message.body(self.form).to_string()).send().await;
-        let status = answer.map_err(failed)?.status();
-        if status.is_success() { Ok(()) } else { Err(format!("it answers {status}")) }
+        let mut body = message.body(self.form);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        robot::sign(self.form, &mut url, &mut body, now.as_millis());
+        let request = crate::http::client(ATTEMPT_MAX)?.post(url);
+        let request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
+        let mut response = request.send().await.map_err(failed)?;
+        if !response.status().is_success() {
+            return Err(format!("it answers {}", response.status()));
+        }
+        let mut body = Vec::new();
+        while self.form != Form::Json
+            && body.len() < RESPONSE_BYTES_MAX
+            && let Some(chunk) = response.chunk().await.map_err(failed)?
+        {
+            body.extend_from_slice(&chunk);
+        }
+        robot::check_response(self.form, &body)
     }
 
     async fn write(&self, message: &Message) -> Result<(), String> {

@@ -186,7 +186,12 @@ async fn receiver(verb: &ReceiverVerb) -> Result<(), Failure> {
 async fn set_receiver(arguments: &ReceiverArguments) -> Result<(), Failure> {
     let receiver = Receiver {
         name: arguments.name.clone(),
-        url: arguments.url.clone(),
+        url: match &arguments.secret {
+            Some(secret) => {
+                format!("{}#{}{secret}", arguments.url, crate::alarms::robot::SECRET_PREFIX)
+            }
+            None => arguments.url.clone(),
+        },
         to: arguments.to.clone(),
         from: arguments.from.clone(),
         form: match arguments.form {

@@ -173,6 +173,9 @@ pub struct ReceiverArguments {
     /// Its address: https://HOST/PATH, or a server for e-mail: smtps://USER:PASSWORD@HOST
     #[arg(long, env = "SHARDLINE_URL", hide_env_values = true, value_name = "URL")]
     pub url: String,
+    /// The signing secret of a DingTalk or Feishu robot
+    #[arg(long, env = "SHARDLINE_SECRET", hide_env_values = true, value_name = "SECRET")]
+    pub secret: Option<String>,
     /// Whom an e-mail goes to: dba@example.com, several with commas
     #[arg(long, env = "SHARDLINE_TO", value_name = "ADDRESS")]
     pub to: Option<String>,

@@ -139,7 +139,7 @@ fn tell(progress: &ProgressView, terminal: bool) {
     };
     let line = format!("{step}{rows}, {}", show::bytes(*bytes));
     if terminal {
-        eprint!("\r\x1b[2K{line}");
+        std::eprint!("\r\x1b[2K{}", crate::terminal::escaped(&line));
         std::io::stderr().flush().ok();
     } else {
         eprintln!("{line}");

@@ -215,7 +215,8 @@ fn bar(job: &JobView) {
         None => ("\x1b[36m", "\x1b[0m"),
         Some(_) => ("", ""),
     };
-    eprint!("\r\x1b[2K{colour}{bar}{plain} {}", show::progress(job));
+    let progress = show::progress(job);
+    std::eprint!("\r\x1b[2K{colour}{bar}{plain} {}", crate::terminal::escaped(&progress));
     std::io::stderr().flush().ok();
 }
 

@@ -114,7 +114,10 @@ fn already_running(folder: &Folder, arguments: &UpArguments) -> Result<(), Failu
         return Err(differs("shards:", run.shards.len().to_string(), asked.to_string()));
     }
     let ready = if run.ready { "" } else { ", not ready yet" };
-    println!("✓ already running (pid {pid}{ready})\n{}", summary::lines(folder, &run, None));
+    crate::terminal::announce(&format!(
+        "✓ already running (pid {pid}{ready})\n{}",
+        summary::lines(folder, &run, None)
+    ));
     Ok(())
 }
 

@@ -44,6 +44,8 @@ pub struct Facts {
     pub audit_broken_at: Option<u64>,
     /// What is done by itself when a primary is dead.
     pub failover: String,
+    /// Restarts and changes of primary since the previous check for alarms.
+    pub events: crate::alarms::events::Events,
 }
 
 /// A shard.

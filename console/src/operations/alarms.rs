@@ -10,11 +10,12 @@ use super::{
 use crate::{
     alarms::{
         Alarm, Board, Command, Rule, RuleSetting, Silence,
+        events::History,
         receiver::{Message, Receiver},
         rule::ActiveRule,
         rules::{self, RULES},
     },
-    inspection::{Language, Level},
+    inspection::{Facts, Language, Level},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -115,15 +116,25 @@ impl Operations {
         let (messages, queue) = mpsc::channel(MESSAGES_MAX);
         let looking = async {
             let (begun, mut board) = (Instant::now(), Board::default());
+            let mut history = History::new(&self.catalog(), 0);
             loop {
                 tokio::time::sleep(LOOK_PAUSE).await;
                 if !self.supervisor.get().is_some_and(|supervisor| supervisor.leads()) {
                     board = Board::default();
+                    history = History::new(&self.catalog(), begun.elapsed().as_secs());
                     continue;
                 }
                 let now_s = begun.elapsed().as_secs();
-                if let Err(error) = self.look_for_alarms(now_s, &mut board, &messages).await {
-                    tracing::warn!(%error, "alarms are not kept");
+                let mut facts = self.facts(Depth::Quick).await;
+                if facts.nodes.is_empty() {
+                    // Alarms cannot be stored without the metadata service.
+                    continue;
+                }
+                let mut next = history.clone();
+                facts.events = next.step(now_s..=begun.elapsed().as_secs(), &facts);
+                match self.look_for_alarms(now_s, &facts, &mut board, &messages).await {
+                    Ok(()) => history = next,
+                    Err(error) => tracing::warn!(%error, "alarms are not kept"),
                 }
             }
         };
@@ -134,22 +145,18 @@ impl Operations {
     async fn look_for_alarms(
         &self,
         now_s: u64,
+        facts: &Facts,
         board: &mut Board,
         messages: &mpsc::Sender<Alarm>,
     ) -> Result<(), OperationError> {
-        let facts = self.facts(Depth::Quick).await;
-        if facts.nodes.is_empty() {
-            // Nobody could keep what follows.
-            return Ok(());
-        }
-        if let Err(error) = self.note_disks(&facts).await {
+        if let Err(error) = self.note_disks(facts).await {
             tracing::warn!(%error, "what disks hold is not noted");
         }
         let kept: Vec<Kept<Alarm>> = self.kept(ALARMS);
         let alarms: Vec<Alarm> = kept.iter().map(|one| one.value.clone()).collect();
         let active: Vec<ActiveRule> = self.active_rules();
         let mut last = alarms.iter().map(|alarm| alarm.id).max().unwrap_or(0);
-        for command in board.step(now_s, &facts, &active, &alarms) {
+        for command in board.step(now_s, facts, &active, &alarms) {
             let alarm = match command {
                 Command::Raise { rule, level, subject, evidence } => {
                     last += 1;

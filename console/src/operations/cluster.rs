@@ -1,6 +1,10 @@
 //! The cluster as a whole: what is up, and one sentence about it.
 
 use super::{OperationError, Operations, ShardView, servers::number, upgrade::ClusterVersionView};
+use crate::{
+    alarms::Alarm,
+    inspection::{Language, Level},
+};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +21,9 @@ use std::time::Duration;
 const ASK_MAX: Duration = Duration::from_secs(4);
 /// A proxy that has not renewed its lease for so long is late.
 const RENEWAL_LATE_MS: u64 = 3_000;
+
+/// From this rate of failed statements on, if they are most statements, the cluster is unhealthy.
+const ERRORS_PER_S_MIN: f64 = 10.0;
 
 /// How good or bad it is.
 #[derive(
@@ -228,13 +235,16 @@ impl Operations {
         let proxies = status.as_ref().map_or(0, |status| status.leases.len() as u64);
         let nodes = status.as_ref().map_or(0, |status| status.nodes.len() as u64);
         let behind = status.as_ref().map_or(0, |status| late_nodes(status).len() as u64);
+        let now = inside.and_then(|inside| inside.statistics().last_point());
+        let now = now.map(|point| PointView::from(&point));
+        let alarms = self.alarms(false, Language::English);
         ClusterView {
             name: catalog.cluster.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_version: ClusterVersionView::of(&catalog),
             epoch: catalog.epoch.0,
             plans_epoch: catalog.planned.0,
-            health: health(&catalog, &shards, status.as_ref()),
+            health: health(&catalog, &shards, status.as_ref(), &alarms, now),
             shards: up_count(&shards),
             proxies: UpCount { up: proxies, all: proxies },
             meta_nodes: UpCount { up: nodes - behind, all: nodes },
@@ -243,9 +253,7 @@ impl Operations {
             databases: catalog.databases.len() as u64,
             tables: catalog.tables().count() as u64,
             uptime_s: inside.map_or(0, |inside| inside.uptime().as_secs()),
-            now: inside
-                .and_then(|inside| inside.statistics().last_point())
-                .map(|point| PointView::from(&point)),
+            now,
         }
     }
 
@@ -367,7 +375,13 @@ fn late_nodes(status: &ClusterStatus) -> Vec<u64> {
     nodes.map(|node| node.id).collect()
 }
 
-fn health(catalog: &Catalog, shards: &[ShardView], status: Option<&ClusterStatus>) -> Health {
+fn health(
+    catalog: &Catalog,
+    shards: &[ShardView],
+    status: Option<&ClusterStatus>,
+    alarms: &[Alarm],
+    now: Option<PointView>,
+) -> Health {
     let mut all: Vec<(HealthLevel, HealthReason)> = Vec::new();
     let mut add = |level, code: &str, text: String, link: String| {
         all.push((level, HealthReason { code: code.to_owned(), text, link }));
@@ -416,6 +430,16 @@ fn health(catalog: &Catalog, shards: &[ShardView], status: Option<&ClusterStatus
             let text = format!("job {} has failed: {why}", id.0);
             add(HealthLevel::Warn, "job_failed", text, format!("/jobs/{}", id.0));
         }
+    }
+    if let Some(PointView { errors_per_s, statements_per_s, .. }) = now
+        && errors_per_s >= ERRORS_PER_S_MIN.max(statements_per_s / 2.0)
+    {
+        let text = format!("{errors_per_s:.0} of {statements_per_s:.0} statements a second fail");
+        add(HealthLevel::Bad, "statements_fail", text, "/cluster".to_owned());
+    }
+    for alarm in alarms.iter().filter(|alarm| alarm.level != Level::Low) {
+        let text = format!("alarm {}: {}: {}", alarm.id, alarm.title, alarm.subject);
+        add(HealthLevel::Warn, "alarm", text, "/alarms".to_owned());
     }
     all.sort_by_key(|(level, _)| std::cmp::Reverse(*level));
     let level = all.iter().map(|(level, _)| *level).max().unwrap_or_default();

@@ -100,7 +100,10 @@ impl Cluster {
         self.folder.unpublish();
         running.stop().await;
         if result.is_ok() {
-            println!("✓ stopped · data kept in {}", self.folder.root().display());
+            crate::terminal::announce(&format!(
+                "✓ stopped · data kept in {}",
+                self.folder.root().display()
+            ));
         }
         result
     }
@@ -188,8 +191,11 @@ impl Cluster {
         );
         folder.publish(&run)?;
         let link = api.map(|api| api.login_link()).transpose()?;
-        println!("{}", summary::lines(folder, &run, link.as_deref()));
-        println!("Ready in {:.1} s · Ctrl-C stops, data is kept", begun.elapsed().as_secs_f32());
+        crate::terminal::announce(&summary::lines(folder, &run, link.as_deref()));
+        crate::terminal::announce(&format!(
+            "Ready in {:.1} s · Ctrl-C stops, data is kept",
+            begun.elapsed().as_secs_f32()
+        ));
         Ok(())
     }
 

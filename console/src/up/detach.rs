@@ -32,7 +32,11 @@ pub fn run(
     let deadline = Instant::now() + patience;
     loop {
         if let Some(run) = ready(folder, child.id())? {
-            println!("{}\nLogs in {}", summary::lines(folder, &run, None), log.display());
+            crate::terminal::announce(&format!(
+                "{}\nLogs in {}",
+                summary::lines(folder, &run, None),
+                log.display()
+            ));
             return Ok(());
         }
         let ended = child.try_wait().map_err(|error| Failure::new(Reason::Failed, error))?;

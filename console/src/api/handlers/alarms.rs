@@ -137,12 +137,12 @@ async fn end_silence(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(&Empty {})
 }
 
-/// An address without its secrets: they stand behind its question mark or before its host, and at the end of the
+/// An address without its secrets: they stand in its query or fragment, or before its host, and at the end of the
 /// path of a robot of Feishu.
 fn shown(mut receiver: Receiver) -> Receiver {
-    if let Some(at) = receiver.url.find('?') {
-        receiver.url.truncate(at);
-        receiver.url.push_str("?...");
+    if let Some(at) = receiver.url.find(['?', '#']) {
+        receiver.url.truncate(at + 1);
+        receiver.url.push_str("...");
     }
     if let Some((scheme, rest)) = receiver.url.split_once("://") {
         let (place, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -192,6 +192,7 @@ mod tests {
         let shown =
             |url: &str, form| shown(Receiver { url: url.into(), form, ..Receiver::default() }).url;
         assert_eq!(shown("https://a/b@c?key=s3", Form::Wecom), "https://a/b@c?...");
+        assert_eq!(shown("https://a/b#secret=s3", Form::Dingtalk), "https://a/b#...");
         assert_eq!(shown("smtps://u:s3@mail:465", Form::Json), "smtps://...@mail:465");
         assert_eq!(shown("https://f.cn/hook/s3", Form::Feishu), "https://f.cn/hook/...");
     }
