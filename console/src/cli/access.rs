@@ -99,7 +99,7 @@ fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
         Some(path) => Some(std::fs::read_to_string(path).map_err(failed)?),
         None => std::env::var(NEW_PASSWORD).ok(),
     };
-    Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
+    Ok(text.map(|text| crate::config::environment::password_in(&text).to_owned()))
 }
 
 /// `shardline role list`.

@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
             nodes::start_admin(&admin, &wanted, readiness.clone(), telemetry, operations).await?;
         }
         readiness.set(true);
-        println!("✓ proxy on {}", arguments.listen);
+        crate::terminal::announce(&format!("✓ proxy on {}", arguments.listen));
         let result = tokio::select! {
             signal = nodes::stop_signal() => signal.map(|_| ()),
             failure = proxy.failed() => Err(failure),
@@ -75,7 +75,7 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
     };
     let backend = BackendAccount {
         user: arguments.backend_user.clone(),
-        password: password.trim_end_matches(['\r', '\n']).to_owned(),
+        password: crate::config::environment::password_in(&password).to_owned(),
     };
     let mut config = ProxyConfig::new(arguments.listen, backend);
     if let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) {

@@ -3,6 +3,8 @@
 
 use std::path::Path;
 
+const NO_PASSWORD: &str = "for an account without a password, write password: \"\"";
+
 /// Where values come from that the file only refers to.
 pub struct References<'a> {
     /// The value of an environment variable.
@@ -17,13 +19,30 @@ impl References<'_> {
         expand(text, &self.variable)
     }
 
-    /// The password in a file, without the end of its line.
+    /// The password that a text or its references give. Only an explicit `""` or `${NAME:-}` is empty.
+    pub fn password(&self, text: &str) -> Result<String, String> {
+        let password = self.expand(text)?;
+        if password.is_empty() && !text.is_empty() && !text.ends_with(":-}") {
+            return Err(format!("the password {text} is empty; {NO_PASSWORD}"));
+        }
+        Ok(password)
+    }
+
+    /// The password in a file, which must not be empty.
     pub fn secret(&self, path: &Path) -> Result<String, String> {
         let text = (self.file)(path);
         let text =
             text.map_err(|why| format!("cannot read password_file {}: {why}", path.display()))?;
-        Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+        match password_in(&text) {
+            "" => Err(format!("password_file {} is empty; {NO_PASSWORD}", path.display())),
+            password => Ok(password.to_owned()),
+        }
     }
+}
+
+/// The password in the text of a file: without a byte order mark and the end of its line.
+pub fn password_in(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
 /// Reads a file of this machine.
@@ -68,6 +87,19 @@ mod tests {
 
     fn variables(name: &str) -> Option<String> {
         (name == "SECRET").then(|| "p{w}$".to_owned())
+    }
+
+    #[test]
+    fn a_password_is_never_empty_by_accident() {
+        let file = |path: &Path| Ok(path.display().to_string());
+        let references = References { variable: &|_| Some(String::new()), file: &file };
+        assert_eq!(references.password(""), Ok(String::new()));
+        assert_eq!(references.password("${SET:-}"), Ok(String::new()));
+        assert!(references.password("${SET}").expect_err("empty").contains("${SET} is empty"));
+        for content in ["", "\n", "\u{feff}\r\n"] {
+            assert!(references.secret(Path::new(content)).is_err(), "{content:?}");
+        }
+        assert_eq!(references.secret(Path::new("\u{feff}pw\r\n")), Ok("pw".into()));
     }
 
     #[test]

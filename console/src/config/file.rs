@@ -320,7 +320,7 @@ impl ClusterFile {
                         "user {name} has both password and password_file; keep one"
                     )));
                 }
-                (Some(text), None) => Some(references.expand(&text).map_err(fault)?),
+                (Some(text), None) => Some(references.password(&text).map_err(fault)?),
                 (None, Some(path)) => Some(references.secret(path).map_err(fault)?),
                 (None, None) => None,
             };
