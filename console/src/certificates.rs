@@ -56,6 +56,8 @@ impl Authority {
             params.distinguished_name.push(DnType::CommonName, name);
             params.extended_key_usages =
                 vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            // Strict verifiers (`openssl verify -x509_strict`, Python 3.13) require it.
+            params.use_authority_key_identifier_extension = true;
             let key = KeyPair::generate()?;
             let certificate = params.signed_by(&key, &issuer)?.pem();
             Ok(Signed { certificate, key: key.serialize_pem() })
