@@ -105,6 +105,17 @@ impl Config {
 }
 
 impl Timing {
+    /// The default times, with elections scaled to another heartbeat interval. A follower must
+    /// answer within one interval, so it has to exceed the round trip and a disk write together.
+    pub fn with_heartbeat(heartbeat_interval_ms: u64) -> Self {
+        Self {
+            heartbeat_interval_ms,
+            election_timeout_min_ms: 3 * heartbeat_interval_ms,
+            election_timeout_max_ms: 6 * heartbeat_interval_ms,
+            ..Self::default()
+        }
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         if self.heartbeat_interval_ms == 0
             || self.election_timeout_min_ms < 2 * self.heartbeat_interval_ms

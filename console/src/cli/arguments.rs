@@ -358,6 +358,15 @@ pub struct MetaArguments {
     /// Where this node keeps its log and snapshots
     #[arg(long, env = "SHARDLINE_DATA_DIR", value_name = "DIR")]
     pub data_dir: PathBuf,
+    /// Raft heartbeat interval, the same on all nodes; three times their round trip, at least 100
+    #[arg(
+        long,
+        env = "SHARDLINE_HEARTBEAT_MS",
+        value_name = "MILLISECONDS",
+        default_value_t = 100,
+        value_parser = clap::value_parser!(u64).range(100..=500)
+    )]
+    pub heartbeat_ms: u64,
     /// Write the first catalog of a new cluster from this cluster.yaml; does nothing later
     #[arg(long, env = "SHARDLINE_BOOTSTRAP", value_name = "FILE")]
     pub bootstrap: Option<PathBuf>,

@@ -49,7 +49,7 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
             data_dir: arguments.data_dir.clone(),
             members: members.clone(),
             tls: arguments.tls.files(),
-            timing: shardline_meta::Timing::default(),
+            timing: shardline_meta::Timing::with_heartbeat(arguments.heartbeat_ms),
         };
         nodes::start_meta(&parts, config).await?;
         readiness.set(true);
@@ -59,7 +59,10 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
             let stop = parts.shutdown().clone();
             parts.run("first catalog", bootstrap(client, seed, stop));
         }
-        println!("✓ metadata node {} on {}", arguments.node_id, arguments.listen);
+        crate::terminal::announce(&format!(
+            "✓ metadata node {} on {}",
+            arguments.node_id, arguments.listen
+        ));
         let result = tokio::select! {
             signal = nodes::stop_signal() => signal.map(|_| ()),
             failure = parts.failed() => Err(failure),

@@ -40,6 +40,8 @@ fn unused_address() -> String {
 pub(crate) struct Cluster {
     folder: TempDir,
     pub(crate) members: BTreeMap<u64, String>,
+    /// Where the nodes listen whose member address is a relay.
+    relayed: BTreeMap<u64, String>,
     pub(crate) timing: Timing,
     pub(crate) tls: Option<TlsFiles>,
     nodes: BTreeMap<u64, Node>,
@@ -64,19 +66,38 @@ impl Cluster {
         timing: Timing,
         tls: impl FnOnce(&TempDir) -> Option<TlsFiles>,
     ) -> Self {
+        Self::new(size, timing, tls).started().await
+    }
+
+    /// All nodes started, each behind a relay that adds this round trip to every exchange.
+    pub(crate) async fn start_distant(size: u64, timing: Timing, round_trip: Duration) -> Self {
+        let mut cluster = Self::new(size, timing, |_| None);
+        for (id, address) in &cluster.members {
+            let listen = unused_address();
+            crate::distance::relay(address, listen.clone(), round_trip / 2).await;
+            cluster.relayed.insert(*id, listen);
+        }
+        cluster.started().await
+    }
+
+    fn new(size: u64, timing: Timing, tls: impl FnOnce(&TempDir) -> Option<TlsFiles>) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let mut cluster = Self {
+        Self {
             members: (1..=size).map(|id| (id, unused_address())).collect(),
+            relayed: BTreeMap::new(),
             timing,
             tls: tls(&folder),
             folder,
             nodes: BTreeMap::new(),
             shutdown: Shutdown::new(),
-        };
-        for id in 1..=size {
-            cluster.start_node(id).await;
         }
-        cluster
+    }
+
+    async fn started(mut self) -> Self {
+        for id in 1..=self.members.len() as u64 {
+            self.start_node(id).await;
+        }
+        self
     }
 
     pub(crate) fn data_dir(&self, id: u64) -> PathBuf {
@@ -86,7 +107,7 @@ impl Cluster {
     fn config(&self, id: u64) -> Config {
         Config {
             node_id: id,
-            listen: self.members[&id].parse().unwrap(),
+            listen: self.relayed.get(&id).unwrap_or(&self.members[&id]).parse().unwrap(),
             data_dir: self.data_dir(id),
             members: self.members.clone(),
             tls: self.tls.clone(),

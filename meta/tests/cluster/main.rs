@@ -3,6 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the harness of a test fails with its test")]
 
+mod distance;
 mod failover;
 mod harness;
 mod leases;
