@@ -22,16 +22,18 @@ macro_rules! eprintln {
     ($($text:tt)+) => { std::eprintln!("{}", $crate::terminal::escaped(&format!($($text)+))) };
 }
 
-/// Replaces control characters other than line feed and tab by `\u001b` and the like, which means
+/// Replaces control characters other than line ends and tab by `\u001b` and the like, which means
 /// the same inside a JSON string.
 pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
     let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
     if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
-    let shown = text.chars().map(|character| match is_unsafe(character) {
-        true => format!("\\u{:04x}", u32::from(character)),
-        false => character.to_string(),
+    let shown = text.char_indices().map(|(at, character)| {
+        match is_unsafe(character) && !text[at..].starts_with("\r\n") {
+            true => format!("\\u{:04x}", u32::from(character)),
+            false => character.to_string(),
+        }
     });
     Cow::Owned(shown.collect())
 }
@@ -48,5 +50,6 @@ mod tests {
     #[test]
     fn control_characters_are_shown_as_text() {
         assert_eq!(escaped("a\x1b[2J\r\u{9b}é\t\n"), "a\\u001b[2J\\u000d\\u009bé\t\n");
+        assert_eq!(escaped("a\r\nb"), "a\r\nb");
     }
 }
