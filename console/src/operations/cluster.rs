@@ -435,7 +435,7 @@ fn health(
         && errors_per_s >= ERRORS_PER_S_MIN.max(statements_per_s / 2.0)
     {
         let text = format!("{errors_per_s:.0} of {statements_per_s:.0} statements a second fail");
-        add(HealthLevel::Bad, "statements_fail", text, "/cluster".to_owned());
+        add(HealthLevel::Bad, "errors_high", text, "/cluster".to_owned());
     }
     for alarm in alarms.iter().filter(|alarm| alarm.level != Level::Low) {
         let text = format!("alarm {}: {}: {}", alarm.id, alarm.title, alarm.subject);
