@@ -156,6 +156,8 @@ impl Sandbox {
             OperationError::failed("sandbox", format!("cannot start a cluster: {}", chain(error)))
         };
         let program = std::env::current_exe().map_err(|error| broken(&error))?;
+        // `up` refuses a directory with logs in it that it has not claimed.
+        Folder::open_or_take(dir).map_err(failed)?;
         let log = dir.join("logs").join("up.log");
         let made = fs::create_dir_all(dir.join("logs")).and_then(|()| File::create(&log));
         let accounts =
