@@ -1,6 +1,6 @@
 //! Output for people. These macros replace the standard ones throughout the crate, so that a name
 //! with control characters in it cannot move the cursor or change the terminal. Code that writes
-//! escape sequences or data on purpose calls `std::print!` and its kin.
+//! escape sequences or data on purpose calls the `std::` macros.
 
 use std::{borrow::Cow, io::Write};
 

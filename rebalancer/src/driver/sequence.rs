@@ -13,7 +13,7 @@ use shardline_model::{
     id::MoveId,
 };
 
-/// Lets the cluster's sequence of a table that is spread anew begin behind every id that its server
+/// Lets the cluster's sequence of a resharded table start above every id that its server
 /// has generated, including those of deleted rows.
 ///
 /// # Errors
