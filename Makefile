@@ -15,7 +15,7 @@ DEMO_FLAGS ?=
 DEMO_BUILD ?= $(QUICK) -p shardline-console
 DEMO_PROGRAM ?= target/release/shardline
 CLIENTS := target/clients
-PARTS := system packets mysql soak deploy upgrade clients console release
+PARTS := system packets mysql mariadb-11.8 soak deploy upgrade clients console release
 # Clippy compiles this workspace's crates for the tests, so one pass builds and lints them.
 LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 
@@ -40,9 +40,9 @@ test-full: ## everything that `make test` leaves out; each part is also a target
 test-system test-packets test-soak: test-%: deps-tests
 	$(LINTED) tests/run.py $*
 
-test-mysql: deps-tests
-	.ci/dependencies mysql
-	$(LINTED) tests/run.py mysql
+test-mysql test-mariadb-11.8: test-%: deps-tests
+	.ci/dependencies $*
+	$(LINTED) tests/run.py $*
 
 test-deploy:
 	.ci/dependencies server tests hosts

@@ -78,5 +78,6 @@ fn sysbench_table(number: u32) -> TableDefinition {
         unique_keys: vec![UniqueKey { name: "PRIMARY".into(), columns: vec!["id".into()] }],
         auto_increment: Some(0),
         view: None,
+        definer: None,
     }
 }

@@ -77,3 +77,18 @@ impl Authority {
 fn failed(error: rcgen::Error) -> Failure {
     Failure::new(Reason::Failed, format!("making a certificate: {}", chain(&error)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use data_encoding::BASE64;
+
+    #[test]
+    fn a_certificate_has_an_authority_key_identifier() {
+        let signed = Authority::generate().unwrap().sign(&["db1".to_owned()]).unwrap();
+        let lines = signed.certificate.lines().filter(|line| !line.starts_with('-'));
+        let der = BASE64.decode(lines.collect::<String>().as_bytes()).unwrap();
+        let oid_2_5_29_35 = [0x06, 0x03, 0x55, 0x1d, 0x23];
+        assert!(der.windows(5).any(|bytes| bytes == oid_2_5_29_35));
+    }
+}

@@ -8,7 +8,7 @@ use shardline_model::version::NewerFormat;
 use std::fmt::Display;
 
 /// The version of both kinds of plan file.
-pub const PLAN_FORMAT: u32 = 1;
+pub const PLAN_FORMAT: u32 = 2;
 
 /// A value as it is written to a file: `format`, then its own fields.
 #[derive(Debug, Serialize)]

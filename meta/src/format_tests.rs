@@ -152,6 +152,6 @@ fn a_newer_snapshot_is_refused_with_both_versions() {
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("snapshot"), b"SLSNAP\0\x63 anything").expect("written");
     let text = Machine::open(directory.path()).err().expect("refused").to_string();
-    assert!(text.contains("version 99") && text.contains("version 8"), "{text}");
+    assert!(text.contains("version 99") && text.contains("version 9"), "{text}");
     assert!(!text.contains("damaged"), "{text}");
 }

@@ -145,6 +145,7 @@ fn spread(
         unique_keys: table.unique_keys.clone(),
         auto_increment: table.auto_increment,
         view: None,
+        definer: None,
     };
     let colocate = beside.map(|beside| ColocateWith {
         database: beside.database.clone(),

@@ -13,6 +13,12 @@ use shardline_router::plan::Refusal;
 
 /// Numbers of MySQL that the code compares with.
 pub mod number {
+    /// ER_TABLE_EXISTS_ERROR.
+    pub const TABLE_EXISTS: u16 = 1050;
+    /// ER_WARNING_NOT_COMPLETE_ROLLBACK.
+    pub const INCOMPLETE_ROLLBACK: u16 = 1196;
+    /// The note on a cross-shard write of nontransactional tables.
+    pub const NOT_ATOMIC: u16 = 1105;
     /// Deadlock; the server rolled the whole transaction back.
     pub const LOCK_DEADLOCK: u16 = 1213;
     /// Lock wait timeout; the server rolled the statement back.
@@ -65,6 +71,11 @@ impl SqlError {
     /// Whether a backend said it.
     pub fn is_from_server(&self) -> bool {
         self.metric == "backend"
+    }
+
+    /// Whether the proxy has denied a statement for lack of a privilege.
+    pub fn is_access_denied(&self) -> bool {
+        self.metric == "access_denied"
     }
 
     fn new(

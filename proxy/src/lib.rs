@@ -30,11 +30,13 @@ pub mod state;
 
 pub mod advice;
 pub mod auto_increment;
+mod collations;
 mod history;
 pub mod holds;
 pub mod inside;
 pub mod metrics;
 pub mod operations;
+pub mod panics;
 pub mod peers;
 pub mod plans;
 pub mod stats;

@@ -139,6 +139,7 @@ impl ProxyConfig {
         let peer = peer.map(|password| Verifiers::of_password(password.as_bytes())).transpose();
         let peer = peer.map_err(|error| ProxyError::Login(error.into()))?;
         let shared = Arc::new(Shared {
+            limited_definers: Default::default(),
             socket: socket.unwrap_or_default().into(),
             port: address.port(),
             registry: Arc::new(Registry::new(limits.client_connections_max)),
@@ -280,31 +281,7 @@ impl Proxy {
         // The pools outlive the sessions, which still need them while they are drained.
         let background = Tasks::new("proxy", &Shutdown::new());
         let stop = background.shutdown().clone();
-        background.spawn("pools", Policy::Essential, shared.pools.clone().run(stop.clone()));
-        let lease = keep_lease(shared.clone(), address, stop.clone());
-        background.spawn("lease", Policy::Essential, lease);
-        let catalog = follow_catalog(shared.clone(), stop.clone());
-        background.spawn("catalog", Policy::Essential, catalog);
-        let (recovery, ledgers) = shared.distributed.background(stop.clone());
-        background.spawn("recovery", Policy::Essential, recovery);
-        background.spawn("forgetting", Policy::Essential, ledgers);
-        background.spawn("janitor", Policy::Essential, janitor::run(shared.clone(), stop.clone()));
-        let deadlocks = deadlock::watch::run(shared.clone(), stop.clone());
-        background.spawn("deadlocks", Policy::Essential, deadlocks);
-        if shared.config.auditor {
-            let auditor = audit::follow::run(shared.clone(), stop.clone());
-            background.spawn("auditor", Policy::Essential, auditor);
-        }
-        background.spawn(
-            "statistics",
-            Policy::Essential,
-            make_points(shared.clone(), stop.clone()),
-        );
-        let history = history::run(shared.clone(), stop.clone());
-        background.spawn("history", Policy::Essential, history);
-        background.spawn("holds", Policy::Essential, holds::run(shared.clone(), stop.clone()));
-        let takeover = takeover::run(shared.clone(), stop.clone());
-        background.spawn("schema changes", Policy::Essential, takeover);
+        start_background(&background, &shared, address);
         let warm = shared.clone();
         background.spawn("set shards up", Policy::Isolated, async move {
             stop.or(warm.distributed.warm()).await;
@@ -346,12 +323,42 @@ impl Proxy {
     }
 }
 
+/// Starts the proxy's background tasks. Each is restarted if it panics.
+fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
+    type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
+    let all: [(&str, Start); 13] = [
+        ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
+        ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
+        ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
+        ("forgetting", |shared, stop| Box::pin(shared.distributed.background(stop).1)),
+        ("janitor", |shared, stop| Box::pin(janitor::run(shared, stop))),
+        ("deadlocks", |shared, stop| Box::pin(deadlock::watch::run(shared, stop))),
+        ("auditor", |shared, stop| Box::pin(audit::follow::run(shared, stop))),
+        ("statistics", |shared, stop| Box::pin(make_points(shared, stop))),
+        ("history", |shared, stop| Box::pin(history::run(shared, stop))),
+        ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
+        ("schema changes", |shared, stop| Box::pin(takeover::run(shared, stop))),
+        ("collations", |shared, stop| Box::pin(crate::collations::run(shared, stop))),
+        ("panic reports", |shared, stop| Box::pin(crate::panics::report(shared, stop))),
+    ];
+    for (name, start) in
+        all.into_iter().filter(|(name, _)| *name != "auditor" || shared.config.auditor)
+    {
+        let shared = shared.clone();
+        tasks.spawn_restarting(name, move |stop| start(shared.clone(), stop));
+    }
+    let shared = shared.clone();
+    tasks.spawn_restarting("lease", move |stop| keep_lease(shared.clone(), address, stop));
+}
+
 /// Makes a point of the statistics each second, and tells the metadata service what clients feel.
 async fn make_points(shared: Arc<Shared>, stop: Shutdown) {
     let mut ticks = tokio::time::interval(stats::POINT_PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.or(ticks.tick()).await.is_some() {
         let (sessions, running) = (shared.registry.connected(), shared.registry.running());
+        // Only a panic is of interest here.
+        let _ = crate::fault::point("statistics.point", shardline_model::id::ShardId(0)).await;
         shared.statistics.make_point(sessions as u64, running as u64);
         if let Some(lease) = shared.lease.load().as_ref() {
             lease.report(shared.statistics.load());

@@ -95,7 +95,12 @@ impl Drop for Workers {
 
 impl Worker {
     fn start(number: usize, stop: Shutdown) -> io::Result<Self> {
-        let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+        let runtime = Builder::new_current_thread()
+            // Large statements are planned on the blocking threads.
+            .thread_stack_size(shardline_router::STACK_BYTES)
+            .enable_io()
+            .enable_time()
+            .build()?;
         // It ends with the runtime, behind all sessions.
         runtime.spawn(shardline_wire::outbox::run());
         let handle = runtime.handle().clone();

@@ -1,6 +1,7 @@
 //! A flow: rows of the units on their way from one server to the other, by copy and by change stream. One
 //! task drives it; what it has done is on the receiver, so that it goes on after any loss where it was.
 
+use crate::weights::Weigher;
 use crate::{
     copy,
     error::{MoveError, Side},
@@ -245,7 +246,8 @@ impl Flow {
         }
         let router =
             Router::new(tables.clone(), (*units).clone(), record.lanes, &names.id, &names.owner);
-        tasks.spawn(dispatch(stream, router, lanes, run.clone()));
+        let weigher = Weigher::new(from, endpoint(&spec, from), units.types());
+        tasks.spawn(dispatch(stream, router, weigher, lanes, run.clone()));
         tasks.spawn(self.clone().save(receiver, run.clone()));
         tasks.spawn(self.clone().beat(session, from, run.clone()));
         if copied.iter().any(|table| !table.done) {
@@ -441,6 +443,7 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
 async fn dispatch(
     mut stream: Stream,
     mut router: Router,
+    mut weigher: Weigher,
     lanes: Vec<mpsc::Sender<Work>>,
     run: Arc<Run>,
 ) -> Result<(), MoveError> {
@@ -455,6 +458,8 @@ async fn dispatch(
             }
         };
         fault::point("stream.transaction").await?;
+        let weighed = weigher.weigh(&router.unweighed(&transaction)?).await?;
+        router.weighed.extend(weighed);
         let routed = router.route(&transaction, &position)?;
         for mark in routed.marks {
             match run.chunk_at(mark) {

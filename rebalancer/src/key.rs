@@ -32,11 +32,16 @@ pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
         let text = shardline_binlog::literal::uuid(&image);
         return key_type.canonical(&Literal::Text(Cow::Owned(text)), KeyUse::Store).ok();
     }
+    if key_type.server_collation().is_some_and(|collation| !collation.is_utf8()) {
+        return None;
+    }
     let text = std::str::from_utf8(stored).ok()?;
     let literal = match key_type {
         KeyType::Integer { .. } => Literal::Integer(text.parse().ok()?),
         KeyType::Decimal { .. } => Literal::Decimal(Cow::Borrowed(text)),
-        KeyType::Text { .. } | KeyType::Uuid => Literal::Text(Cow::Borrowed(text)),
+        KeyType::Text { .. } | KeyType::Collated(..) | KeyType::Uuid => {
+            Literal::Text(Cow::Borrowed(text))
+        }
         KeyType::Binary { .. } => return None,
         KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } => {
             Literal::Temporal(Cow::Borrowed(text))

@@ -37,6 +37,7 @@ mod foreground;
 pub mod preflight;
 mod purge;
 pub mod verify;
+mod weights;
 
 pub mod driver;
 pub mod fault;

@@ -66,10 +66,20 @@ impl LogReader {
                         return Ok(Piece::File(self.at.clone()));
                     }
                 }
-                _ if header.end == 0 || header.flags.is_artificial() => {}
+                // A dump that starts within a file repeats the file's first events.
+                Some(EventKind::FormatDescription | EventKind::StartEncryption)
+                    if header.end == 0 => {}
+                _ if header.flags.is_artificial() => {}
+                Some(EventKind::StartEncryption) => {
+                    let reason = "an encrypted binlog cannot be archived: turn encrypt_binlog off, \
+                                  or use full backups";
+                    return Err(unreadable(reason.to_owned()));
+                }
                 _ => {
                     let end = self.at.offset + event.len() as u64;
-                    if end != u64::from(header.end) || event.len() < HEADER_LENGTH {
+                    // From MariaDB 11.4 the events inside a transaction have no end position.
+                    let is_misplaced = header.end != 0 && end != u64::from(header.end);
+                    if is_misplaced || event.len() < HEADER_LENGTH {
                         let reason = format!(
                             "the event that ends at {} does not follow: are the files encrypted?",
                             header.end

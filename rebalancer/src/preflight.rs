@@ -13,6 +13,7 @@ use crate::{
 };
 use std::{fmt, sync::Arc};
 
+mod collations;
 mod schema;
 mod server;
 
@@ -93,7 +94,8 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     }
     if known.len() == spec.tables.len() {
         for table in &known {
-            let spec = &spec.tables[table.number];
+            let (types, spec) = (&spec.key_types, &spec.tables[table.number]);
+            findings.extend(collations::check(&mut source, &mut target, spec, types).await?);
             findings.extend(schema::table(table, spec));
             findings.extend(schema::equal(&mut source, &mut target, spec).await?);
             let group = if units.is_crossing() { &[][..] } else { &known[..] };

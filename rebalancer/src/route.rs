@@ -4,15 +4,20 @@
 use crate::{
     batch::{Change, Op},
     error::MoveError,
+    key,
     position::Position,
     spec::TABLES_MAX,
     table::Table,
     units::Membership,
+    weights::{StoredValue, Weighed},
 };
 use shardline_binlog::{
     RowChange, TableMap, Transaction, Value, control::Query, undo::image::Places,
 };
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 /// The database of the marks and of the appliers' own state.
 const OWN: &str = "_shardline";
@@ -31,6 +36,8 @@ pub(crate) struct Router {
     move_id: Vec<u8>,
     owner: Vec<u8>,
     places: HashMap<usize, (Arc<TableMap>, Places)>,
+    /// The answers to [`Router::unweighed`] for the transaction that is routed next.
+    pub(crate) weighed: Weighed,
 }
 
 /// What a transaction brings.
@@ -71,12 +78,47 @@ impl Router {
             move_id: move_id.as_bytes().to_vec(),
             owner: owner.as_bytes().to_vec(),
             places: HashMap::new(),
+            weighed: Weighed::new(),
         }
     }
 
     /// The tables' numbers by database and name.
     pub(crate) fn names(&self) -> HashMap<(String, String), usize> {
         self.by_name.clone()
+    }
+
+    /// Returns the shard key values of a transaction that a server must weigh. The others that have
+    /// a server collation go into [`Router::weighed`], since the cache may evict them.
+    ///
+    /// # Errors
+    /// A row does not match its table.
+    pub(crate) fn unweighed(
+        &mut self,
+        transaction: &Transaction,
+    ) -> Result<BTreeSet<StoredValue>, MoveError> {
+        let mut unweighed = BTreeSet::new();
+        self.weighed.clear();
+        if !self.units.has_server_collation() {
+            return Ok(unweighed);
+        }
+        for change in &transaction.changes {
+            let Some(table) = self.table_of(change) else { continue };
+            let places = self.places(&table, &change.table)?;
+            for row in change.before.iter().chain(&change.after) {
+                for value in table.collated_values(&table.image(&places, row)?, &self.units) {
+                    match key::part(&self.units.types()[value.0], &value.1) {
+                        Some(part) => drop(self.weighed.insert(value, part)),
+                        None => drop(unweighed.insert(value)),
+                    }
+                }
+            }
+        }
+        Ok(unweighed)
+    }
+
+    fn table_of(&self, change: &RowChange) -> Option<Arc<Table>> {
+        let name = (change.table.database.to_string(), change.table.table.to_string());
+        self.by_name.get(&name).map(|number| self.tables[*number].clone())
     }
 
     /// Takes a transaction apart.
@@ -127,10 +169,7 @@ impl Router {
     }
 
     fn change(&mut self, change: &RowChange, lanes: &mut [Vec<Op>]) -> Result<(), MoveError> {
-        let name = (change.table.database.to_string(), change.table.table.to_string());
-        let Some(table) = self.by_name.get(&name).map(|number| self.tables[*number].clone()) else {
-            return Ok(());
-        };
+        let Some(table) = self.table_of(change) else { return Ok(()) };
         let places = self.places(&table, &change.table)?;
         let image = |row| match row {
             Some(row) => table.image(&places, row).map(Some),
@@ -140,7 +179,7 @@ impl Router {
         let mut kept = None;
         let mut written = None;
         if let Some(after) = &after {
-            let key = table.key_of_image(after, &self.units)?;
+            let key = table.key_of_image(after, &self.units, &self.weighed)?;
             if self.units.is_homeless(&key) {
                 return Err(homeless(&table));
             }
@@ -153,7 +192,7 @@ impl Router {
             }
         }
         if let Some(before) = &before {
-            let key = table.key_of_image(before, &self.units)?;
+            let key = table.key_of_image(before, &self.units, &self.weighed)?;
             let literals = table.literals_of_image(before)?;
             if self.units.contains(&key) && kept.as_ref() != Some(&literals) {
                 let lane = table.lane_of_image(before, &key, &self.units, self.lanes);

@@ -7,6 +7,7 @@ use crate::{
     session::{Row as TextRow, Session, text},
     spec::TableSpec,
     units::Membership,
+    weights::{StoredValue, Weighed},
 };
 use shardline_binlog::{
     Row, Value,
@@ -106,7 +107,7 @@ impl Table {
         let plain = primary.iter().all(|place| key::is_plain(&definition.columns[*place].kind));
         let spread = if unique_keys.len() == 1 && plain {
             Spread::PrimaryKey
-        } else if guarded {
+        } else if guarded || units.has_server_collation() {
             Spread::OneLane
         } else {
             Spread::ShardKey
@@ -226,7 +227,8 @@ impl Table {
             }
             Spread::ShardKey => {
                 let key = row.get(keys..).unwrap_or_default().iter();
-                let key = self.shard_key_of(key.map(|value| value.unwrap_or_default()), units)?;
+                let key = key.map(|value| value.unwrap_or_default());
+                let key = self.shard_key_of(key, units, &Weighed::new())?;
                 hash::canonical_text(&key, units.types())
             }
         };
@@ -247,12 +249,26 @@ impl Table {
         &self,
         values: impl Iterator<Item = &'a [u8]>,
         units: &Membership,
+        weighed: &Weighed,
     ) -> Result<Key, MoveError> {
-        let columns = self.shard_key.iter().zip(units.types()).zip(values);
+        let columns = self.shard_key.iter().zip(units.types()).zip(values).enumerate();
         columns
-            .map(|((place, key_type), value)| {
-                let name = &self.column(*place).name;
-                key::part(key_type, value).ok_or_else(|| key::unplaceable(&self.name, name, value))
+            .map(|(index, ((place, key_type), value))| {
+                let asked = || weighed.get(&(index, value.to_vec())).cloned();
+                let part = key_type.server_collation().and_then(|_| asked());
+                part.or_else(|| key::part(key_type, value))
+                    .ok_or_else(|| key::unplaceable(&self.name, &self.column(*place).name, value))
+            })
+            .collect()
+    }
+
+    /// Returns the values of a row image's shard key that have a server collation.
+    pub(crate) fn collated_values(&self, values: &[Value], units: &Membership) -> Vec<StoredValue> {
+        let columns = self.shard_key.iter().zip(units.types()).enumerate();
+        let collated = columns.filter(|(_, (_, key_type))| key_type.server_collation().is_some());
+        collated
+            .filter_map(|(index, (place, _))| {
+                Some((index, key::stored(&values[*place])?.into_owned()))
             })
             .collect()
     }
@@ -267,13 +283,14 @@ impl Table {
         &self,
         values: &[Value],
         units: &Membership,
+        weighed: &Weighed,
     ) -> Result<Key, MoveError> {
         let stored: Vec<_> = self
             .shard_key
             .iter()
             .map(|place| key::stored(&values[*place]).unwrap_or_default())
             .collect();
-        self.shard_key_of(stored.iter().map(|value| &**value), units)
+        self.shard_key_of(stored.iter().map(|value| &**value), units, weighed)
     }
 
     /// The lane of a row image with this shard key.

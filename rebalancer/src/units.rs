@@ -31,6 +31,11 @@ impl Membership {
         &self.types
     }
 
+    /// Whether some key column's weights come from the servers.
+    pub(crate) fn has_server_collation(&self) -> bool {
+        self.types.iter().any(|key_type| key_type.server_collation().is_some())
+    }
+
     /// Whether a row with this key moves.
     pub(crate) fn contains(&self, key: &Key) -> bool {
         match &self.rows {

@@ -59,6 +59,13 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
+    /// The table's own name, whatever its alias.
+    pub(crate) fn table_name(&self, pieces: &Pieces<'_>) -> Option<String> {
+        let known = self.table.as_ref().map(|table| &table.name);
+        let known = known.or(Some(&self.name).filter(|_| !self.aliased)).cloned();
+        known.or_else(|| Some(pieces.identifier(self.pieces.end.checked_sub(1)?)?.into_owned()))
+    }
+
     pub(crate) fn sharding(&self) -> Option<&Sharding> {
         match self.table.as_deref().map(|table| &table.kind) {
             Some(TableKind::Sharded(sharding)) => Some(sharding),

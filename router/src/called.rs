@@ -215,6 +215,7 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> Uses {
         columns: names,
         all_columns: all,
         is_volatile: functions::volatile(pieces).is_some(),
+        definer: None,
     }
 }
 

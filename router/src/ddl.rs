@@ -395,9 +395,10 @@ fn without(sql: &[u8], cuts: &[Span]) -> Vec<u8> {
     let mut text = Vec::with_capacity(sql.len());
     let mut at = 0;
     for cut in cuts {
-        text.extend_from_slice(&sql[at..cut.start as usize]);
+        // Two clauses may claim the comma between them.
+        text.extend_from_slice(&sql[at..at.max(cut.start as usize)]);
         text.push(b' ');
-        at = cut.end as usize;
+        at = at.max(cut.end as usize);
     }
     text.extend_from_slice(&sql[at..]);
     text

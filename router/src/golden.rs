@@ -141,19 +141,27 @@ fn schema_changes() {
     check("ddl.case", |case| recognised(case, &catalog()));
 }
 
-#[test]
-fn rights_needed() {
-    let shown = |need: &Need| match need {
+fn shown(need: &Need) -> String {
+    match need {
         Need::Everywhere(privileges) => format!("{} on everything", privileges.names().join(", ")),
         Need::Database { name, privileges } => {
             format!("{} on database {name}", privileges.names().join(", "))
         }
-        Need::Table { name, privileges } => {
+        Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
             format!("{} on {}.{}", privileges.names().join(", "), name.database, name.table)
         }
+        Need::AnyOnTable { name } => format!("any on {}.{}", name.database, name.table),
+        Need::Listing { name } => format!("to list {}.{}", name.database, name.table),
+        Need::Definer { account } => format!("to be {account}"),
+        Need::Nested { account, need, .. } => format!("{} for {account:?}", shown(need)),
+        Need::BackendRole => "the backend role".to_owned(),
         Need::Function { name } => format!("EXECUTE on {}.{}", name.database, name.table),
         Need::Any { database } => format!("any in {database}"),
-    };
+    }
+}
+
+#[test]
+fn rights_needed() {
     check("rights.case", |case| {
         let view = SessionView {
             database: case.database.as_deref(),
@@ -188,6 +196,7 @@ fn catalog() -> Catalog {
         unique_keys: Vec::new(),
         auto_increment: None,
         view: None,
+        definer: None,
     };
     let sharding = Sharding { group: GroupId(1), key_columns: vec![1] };
     let tables = [

@@ -7,6 +7,7 @@ pub mod clause;
 mod conjunct;
 mod cursor;
 mod ddl;
+pub mod definer;
 mod dialect;
 pub mod digest;
 pub mod expand;

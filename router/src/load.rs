@@ -5,16 +5,13 @@ mod lines;
 
 pub use lines::{Format, Line, Lines, Value};
 
-use crate::{
-    lexer::SqlMode,
-    plan::Refusal,
-    planner::insert::bind::{no_owner, store},
-};
+use crate::{lexer::SqlMode, plan::Refusal, planner::insert::bind::no_owner};
 use data_encoding::HEXLOWER;
 use shardline_model::{
     catalog::{ColocationGroup, Table},
     id::{ShardId, TableId},
-    key::{Key, KeyPart, KeyType, Literal},
+    key::{Key, KeyPart, KeyType, KeyUse, Literal},
+    predicate::{self, quote_identifier},
 };
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
@@ -87,8 +84,8 @@ pub(crate) struct Home {
     pub(crate) key: Vec<KeyColumn>,
     /// The types of those columns.
     pub(crate) types: Vec<KeyType>,
-    /// Whether the file is in UTF-8; None when that is the database's concern.
-    pub(crate) is_utf8: Option<bool>,
+    /// The file's character set; None when it is the database's.
+    pub(crate) charset: Option<String>,
 }
 
 /// A column of the shard key.
@@ -121,12 +118,38 @@ pub(crate) struct Ids {
 }
 
 /// Where a line goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// None: wherever the table is.
-    pub shard: Option<ShardId>,
+    /// Its shard.
+    pub owner: LineOwner,
     /// Its id.
     pub id: LineId,
+}
+
+/// Which shard gets a line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LineOwner {
+    /// Every shard that has the table.
+    All,
+    /// This shard.
+    Shard(ShardId),
+    /// Only a server knows what this shard key is stored as. The values are in SQL, with commas.
+    AskServer(String),
+}
+
+/// The statements with which a server computes the shards of lines, in a temporary table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnerQueries {
+    /// Creates the table.
+    pub create: String,
+    /// Is followed by `(number, key values)` for each line. It converts values as LOAD DATA LOCAL does.
+    pub insert: String,
+    /// Returns each line's shard number in the order of the lines, or -1 if it has no shard.
+    pub select: String,
+    /// Drops the table.
+    pub drop: String,
+    /// The name of the table that is loaded.
+    pub table: String,
 }
 
 /// What the AUTO_INCREMENT column of a line gets.
@@ -151,16 +174,36 @@ pub enum Unplaced {
 
 /// Whether a server reads every UTF-8 character of a file in this character set as what it is. It cuts texts
 /// at characters of four bytes in utf8mb3, and takes bytes as they are in binary.
-pub fn is_utf8(charset: &str) -> bool {
+fn is_utf8(charset: &str) -> bool {
     charset.eq_ignore_ascii_case("utf8mb4")
 }
 
 impl Load {
-    /// Whether the character set of the database matters: it was not named, and the shard key has text.
+    /// Whether the database's character set matters: the statement names none, and the table is
+    /// sharded.
     pub fn asks_for_charset(&self) -> bool {
-        self.home.as_ref().is_some_and(|home| {
-            let is_text = |column: &KeyType| matches!(column, KeyType::Text { .. });
-            home.is_utf8.is_none() && home.types.iter().any(is_text)
+        self.home.as_ref().is_some_and(|home| home.charset.is_none())
+    }
+
+    /// Returns the statements for lines that are [`LineOwner::AskServer`].
+    pub fn owner_queries(&self) -> Option<OwnerQueries> {
+        let Home { table, group, types, .. } = self.home.as_ref()?;
+        let names: Vec<String> = (1..=types.len()).map(|number| format!("k{number}")).collect();
+        let mut columns = String::new();
+        for (name, column) in names.iter().zip(table.key_column_names()) {
+            let column = table.column(column)?;
+            let collation = column.collation.as_deref().map(quote_identifier);
+            let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+            columns.push_str(&format!(", {name} {}{collation} NOT NULL", column.column_type));
+        }
+        let keys = format!("{}.`_shardline_load_keys`", quote_identifier(&table.database));
+        let owner = predicate::owner_sql(&group.placement, types, &names);
+        Some(OwnerQueries {
+            create: format!("CREATE TEMPORARY TABLE {keys} (line BIGINT PRIMARY KEY{columns})"),
+            insert: format!("INSERT IGNORE INTO {keys} VALUES "),
+            select: format!("SELECT {owner} FROM {keys} ORDER BY line LIMIT {}", u64::MAX),
+            drop: format!("DROP TEMPORARY TABLE {keys}"),
+            table: table.name.clone(),
         })
     }
 
@@ -169,8 +212,8 @@ impl Load {
         self.ids.as_ref().map(|ids| ids.table)
     }
 
-    /// Where a line goes; `ids` are numbers of the table's sequence, of which it may take the first. `is_utf8` is
-    /// whether the file is in UTF-8 where the statement does not say so.
+    /// Where a line goes; `ids` are numbers of the table's sequence, of which it may take the first. `charset` is
+    /// the file's where the statement names none.
     ///
     /// # Errors
     /// [`Unplaced`].
@@ -178,25 +221,25 @@ impl Load {
         &self,
         line: &Line<'_>,
         ids: &mut Range<u64>,
-        is_utf8: bool,
+        charset: &str,
     ) -> Result<Placed, Unplaced> {
         let id = match &self.ids {
             Some(column) => column.id(line, ids)?,
             None => LineId::None,
         };
-        let shard = match &self.home {
-            Some(home) => Some(home.owner(line, id, is_utf8).map_err(Unplaced::Refused)?),
-            None => None,
+        let owner = match &self.home {
+            Some(home) => home.owner(line, id, charset).map_err(Unplaced::Refused)?,
+            None => LineOwner::All,
         };
         if let LineId::Generated(_) = id {
             ids.start += 1;
         }
-        Ok(Placed { shard, id })
+        Ok(Placed { owner, id })
     }
 
     /// Appends a line as its shard is to read it.
-    pub fn write(&self, line: &Line<'_>, placed: Placed, text: &mut Vec<u8>) {
-        match (placed.id, self.ids.as_ref().and_then(|ids| ids.field)) {
+    pub fn write(&self, line: &Line<'_>, id: LineId, text: &mut Vec<u8>) {
+        match (id, self.ids.as_ref().and_then(|ids| ids.field)) {
             (LineId::Generated(id), Some(field)) => line.copy_with(field, id, text),
             (LineId::Generated(id), None) => line.copy_behind(id, text),
             (LineId::None | LineId::Explicit(_), _) => line.copy(text),
@@ -257,62 +300,84 @@ impl Ids {
 }
 
 impl Home {
-    fn owner(&self, line: &Line<'_>, id: LineId, is_utf8: bool) -> Result<ShardId, Refusal> {
-        let is_utf8 = self.is_utf8.unwrap_or(is_utf8);
-        let mut key = Key::new();
-        for (column, key_type) in self.key.iter().zip(&self.types) {
-            key.push(column.part(key_type, line, id, is_utf8)?);
+    fn owner(&self, line: &Line<'_>, id: LineId, charset: &str) -> Result<LineOwner, Refusal> {
+        let charset = self.charset.as_deref().unwrap_or(charset);
+        let columns = || self.key.iter().zip(&self.types);
+        let key = columns().map(|(column, key_type)| column.part(key_type, line, id, charset));
+        if let Some(key) = key.collect::<Option<Key>>() {
+            let owner = self.group.placement.owner(&key, &self.types).map(LineOwner::Shard);
+            return owner
+                .ok_or_else(|| no_owner(&self.table.name, &format!("line {}", line.number)));
         }
-        let owner = self.group.placement.owner(&key, &self.types);
-        owner.ok_or_else(|| no_owner(&self.table.name, &format!("line {}", line.number)))
+        let values = columns().map(|(column, key_type)| column.sql(key_type, line, id, charset));
+        Ok(LineOwner::AskServer(values.collect::<Result<Vec<_>, _>>()?.join(",")))
     }
 }
 
 impl KeyColumn {
+    /// Returns None if the server would change the value, or if its weights are not cached.
     fn part(
         &self,
         key_type: &KeyType,
         line: &Line<'_>,
         id: LineId,
-        is_utf8: bool,
-    ) -> Result<KeyPart, Refusal> {
-        let field = match (&self.source, id) {
-            (KeySource::Default(part), _) => return Ok(part.clone()),
+        charset: &str,
+    ) -> Option<KeyPart> {
+        let store = |literal| key_type.canonical(&literal, KeyUse::Store).ok();
+        let text = match (&self.source, id) {
+            (KeySource::Default(part), _) => return Some(part.clone()),
             (KeySource::Id, LineId::Generated(id) | LineId::Explicit(id)) => {
-                return store(key_type, &Literal::Integer(id.into()), &self.name);
+                return store(Literal::Integer(id.into()));
             }
-            (KeySource::Id, LineId::None) => return Err(self.uncertain(line, "it has no value")),
-            (KeySource::Field(field), _) => *field,
-        };
-        let text = match line.value(field) {
-            None => return Err(self.uncertain(line, "it has no value")),
-            Some(Value::Null) => return store(key_type, &Literal::Null, &self.name),
-            Some(Value::Text(text)) => text,
-        };
-        let literal = match key_type {
-            KeyType::Binary { .. } => Literal::Bytes(text),
-            _ if !is_utf8 && !text.is_ascii() => {
-                return Err(self.uncertain(line, "the file is not in UTF-8"));
-            }
-            _ => match std::str::from_utf8(&text) {
-                Ok(text) => Literal::Text(Cow::Borrowed(text)),
-                Err(_) => return Err(self.uncertain(line, "it is not valid UTF-8")),
+            (KeySource::Id, LineId::None) => return None,
+            (KeySource::Field(field), _) => match line.value(*field)? {
+                Value::Null => return None,
+                Value::Text(text) => text,
             },
         };
-        store(key_type, &literal, &self.name).map_err(|refusal| Refusal {
-            reason: format!("line {}: {}", line.number, refusal.reason),
-            ..refusal
-        })
+        match key_type {
+            KeyType::Binary { .. } => store(Literal::Bytes(Cow::Borrowed(&text))),
+            _ if !is_utf8(charset) && !text.is_ascii() => None,
+            _ => store(Literal::Text(Cow::Borrowed(std::str::from_utf8(&text).ok()?))),
+        }
     }
 
-    fn uncertain(&self, line: &Line<'_>, why: &str) -> Refusal {
-        Refusal::not_supported(
+    fn sql(
+        &self,
+        key_type: &KeyType,
+        line: &Line<'_>,
+        id: LineId,
+        charset: &str,
+    ) -> Result<String, Refusal> {
+        let value = match (&self.source, id) {
+            (KeySource::Default(part), _) => return Ok(predicate::literal_sql(part, key_type)),
+            (KeySource::Id, LineId::Generated(id) | LineId::Explicit(id)) => {
+                return Ok(id.to_string());
+            }
+            (KeySource::Id, LineId::None) => None,
+            (KeySource::Field(field), _) => line.value(*field),
+        };
+        let is_invalid = |text: &[u8]| {
+            key_type.is_string()
+                && charset.starts_with("utf8")
+                && std::str::from_utf8(text).is_err()
+        };
+        let problem = match value {
+            Some(Value::Null) => return Ok("NULL".to_owned()),
+            Some(Value::Text(text)) if !is_invalid(&text) => {
+                let charset =
+                    if matches!(key_type, KeyType::Binary { .. }) { "binary" } else { charset };
+                return Ok(format!("_{charset} x'{}'", HEXLOWER.encode(&text)));
+            }
+            Some(Value::Text(_)) => "is not valid UTF-8",
+            None => "has no value",
+        };
+        Err(Refusal::not_supported(
             format!(
-                "the shard of line {} is not certain: of column '{}', {why}",
+                "cannot determine the shard of line {}: shard key column '{}' {problem}",
                 line.number, self.name
             ),
-            "mend the line; a file in another character set is converted to UTF-8 first, and CHARACTER SET utf8mb4 \
-             says that it is",
-        )
+            "correct the line, or name the file's character set with CHARACTER SET",
+        ))
     }
 }

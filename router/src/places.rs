@@ -17,6 +17,10 @@ const BEHIND_TABLES: &[&str] = &[
     "PROCEDURE",
     "WITH",
     "VALUES",
+    "SET",
+    "DUPLICATE",
+    "RETURNING",
+    "WINDOW",
 ];
 /// What else may follow a table's name and is no alias.
 const NO_ALIASES: &[&str] = &[
@@ -67,6 +71,9 @@ pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
             Some(TokenKind::LeftBrace | TokenKind::Dot) => is_due = was_due,
             _ if pieces.is(index.wrapping_sub(1), TokenKind::LeftBrace) => is_due = was_due,
             _ if pieces.is_word(index, "SELECT") => clause = Clause::Items,
+            _ if index == 0 && is(&["UPDATE"]) => (clause, is_due) = (Clause::Tables, true),
+            _ if index == 0 && is(&["DELETE"]) => clause = Clause::Items,
+            _ if was_due && is(&["LOW_PRIORITY", "IGNORE"]) => is_due = true,
             _ if clause == Clause::Items && is(&["FROM"]) => {
                 (clause, is_due) = (Clause::Tables, true)
             }

@@ -376,6 +376,10 @@ pub enum Shown {
     Indexes(TableName),
     /// SHOW COLUMNS of a table, and DESCRIBE.
     Columns(TableName),
+    /// SHOW CREATE VIEW.
+    View(TableName),
+    /// SHOW CREATE FUNCTION.
+    Function(TableName),
 }
 
 /// Statements that the session handles itself.

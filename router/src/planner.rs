@@ -175,7 +175,7 @@ impl Context<'_> {
         }
     }
 
-    /// Refuses what no plan can have: names without a database, and views while there
+    /// Refuses what no plan can have: names without a database, tables that the catalog lacks, and views while there
     /// are several shards.
     pub(crate) fn check_tables(&self, statement: &Statement, facts: &Facts) -> Result<(), Refusal> {
         if facts.lacks_database {
@@ -186,6 +186,12 @@ impl Context<'_> {
             && facts.instances.iter().any(|one| !one.database.is_ascii())
         {
             return Err(Refusal::of_encoded_name());
+        }
+        if let Some(one) =
+            facts.instances.iter().find(|one| one.table.is_none() && !one.is_built_in)
+        {
+            let name = one.table_name(self.pieces).unwrap_or_default();
+            return Err(Refusal::unknown_table(&one.database, &name));
         }
         let mut tables = facts.instances.iter().filter_map(|instance| instance.table.as_ref());
         if self.catalog.shards.len() == 1 || !tables.any(|table| table.is_view()) {

@@ -16,6 +16,8 @@ pub const OF_NAMES: u16 = 1300;
 pub const PARSE_ERROR: u16 = 1064;
 /// ER_NO_DB_ERROR.
 pub const NO_DATABASE: u16 = 1046;
+/// ER_NO_SUCH_TABLE.
+pub const NO_SUCH_TABLE: u16 = 1146;
 /// ER_EMPTY_QUERY.
 pub const EMPTY_QUERY: u16 = 1065;
 
@@ -36,6 +38,19 @@ impl Refusal {
             code: OF_NAMES,
             reason: "a name has other characters than ASCII, and the session's character set is not UTF-8".into(),
             hint: "SET NAMES utf8mb4, or use names in ASCII".into(),
+        }
+    }
+
+    /// The catalog has no such table. A client sees this only if some server has one: otherwise it
+    /// gets that server's own error.
+    pub(crate) fn unknown_table(database: &str, table: &str) -> Self {
+        Self {
+            code: NO_SUCH_TABLE,
+            reason: format!("Table '{database}.{table}' doesn't exist"),
+            hint: format!(
+                "if it was created directly on a shard, register it with CREATE DATABASE IF NOT EXISTS {}",
+                shardline_model::predicate::quote_identifier(database)
+            ),
         }
     }
 

@@ -2,20 +2,19 @@
 //! and names too much rather than too little: of a statement that is not understood, all tables that it could
 //! name.
 
+mod definitions;
 mod indirect;
+mod stored;
 
 use crate::{
-    bind::is_system_schema,
+    bind::{Instance, is_system_schema},
     cursor::Cursor,
     ddl,
     lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
     parse::Pieces,
-    plan::{
-        Assignment, DdlKind, Plan, Refusal, RoutineStatement, SessionStatement, TableName,
-        TemporaryTable, TriggerStatement, WhereThere,
-    },
+    plan::{Assignment, Plan, Refusal, SessionStatement, Shown, TableName, TemporaryTable},
     planner::{Context, insert::read, modify, untold},
-    session::{self, Recognised},
+    session::{self, Prefix, Recognised},
     view::SessionView,
     walk::Walk,
 };
@@ -46,6 +45,40 @@ pub enum Need {
         /// All of these.
         privileges: Privileges,
     },
+    /// These, on a table or view that a temporary table of the same name does not stand in for.
+    BaseTable {
+        /// The table.
+        name: TableName,
+        /// All of these.
+        privileges: Privileges,
+    },
+    /// Any privilege on a table: its definition is shown.
+    AnyOnTable {
+        /// The table.
+        name: TableName,
+    },
+    /// SELECT on a table, or any privilege that is granted on the table itself: its columns or
+    /// indexes are listed.
+    Listing {
+        /// The table.
+        name: TableName,
+    },
+    /// To be this account, or SUPER.
+    Definer {
+        /// The account that an object is to belong to, or belongs to.
+        account: String,
+    },
+    /// What a view or stored function needs when the statement uses it.
+    Nested {
+        /// The definer who needs it; None for the session's account.
+        account: Option<String>,
+        /// The statement's view that leads to it.
+        view: Option<TableName>,
+        /// What is needed.
+        need: Box<Need>,
+    },
+    /// Nothing of the client, but the backend connection needs its privileged role.
+    BackendRole,
     /// EXECUTE on a stored function.
     Function {
         /// The function.
@@ -59,6 +92,23 @@ pub enum Need {
 }
 
 impl Need {
+    /// Whether the backend account lacks it without its privileged role: global privileges, and the
+    /// `mysql` schema.
+    pub fn needs_backend_role(&self) -> bool {
+        match self {
+            Self::BackendRole => true,
+            Self::Everywhere(privileges) => !privileges.is_none(),
+            Self::Table { name, .. }
+            | Self::BaseTable { name, .. }
+            | Self::AnyOnTable { name }
+            | Self::Listing { name }
+            | Self::Function { name } => is_system_schema(&name.database),
+            Self::Any { database } => is_system_schema(database),
+            Self::Nested { need, .. } => need.needs_backend_role(),
+            Self::Database { .. } | Self::Definer { .. } => false,
+        }
+    }
+
     /// Whether it is a privilege to change the rows of `table`.
     pub(crate) fn writes(&self, table: &Table) -> bool {
         let Self::Table { name, privileges } = self else { return false };
@@ -91,6 +141,11 @@ pub fn requirement(text: &str) -> Result<Requirement, Refusal> {
 /// # Errors
 /// The text is no statement.
 pub fn needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Vec<Need>, Refusal> {
+    Ok(stored::with_nested(own_needs(sql, view, catalog)?, view.sql_mode, catalog))
+}
+
+/// What a statement needs on the objects that it names itself.
+fn own_needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Vec<Need>, Refusal> {
     let mut tokens = Lexer::tokenize(sql, view.sql_mode)?;
     while tokens.tokens.last().is_some_and(|token| token.kind == TokenKind::Semicolon) {
         tokens.tokens.pop();
@@ -101,15 +156,18 @@ pub fn needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Ve
     let mut asked = Asked { view, catalog, needs: Vec::new() };
     match session::recognise(&tokens, view.database)? {
         Recognised::Statement => asked.of_rows(&tokens),
-        Recognised::Prefixed { statement, .. } => {
+        Recognised::Prefixed { prefix, statement } => {
             asked.of_text(tokens_from(&tokens, statement))?;
+            if prefix != Prefix::Set {
+                asked.of_explained_views();
+            }
         }
         Recognised::Ddl => {
             if let Plan::Ddl(ddl) = ddl::recognise(&tokens, view.database, catalog)? {
                 asked.of_schema_change(&ddl.kind, &tokens)?;
             }
         }
-        Recognised::Plan(Plan::Session(statement)) => asked.of_session(&statement, sql)?,
+        Recognised::Plan(Plan::Session(statement)) => asked.of_session(&statement, &tokens)?,
         Recognised::Plan(_) => asked.of_shown(&tokens),
     }
     Ok(asked.needs)
@@ -159,6 +217,18 @@ impl Asked<'_> {
         self.table(&name.database, &name.table, privileges);
     }
 
+    /// A table of the statement, by its own name and never by its alias.
+    fn instance(&mut self, context: &Context<'_>, instance: &Instance, privileges: Privileges) {
+        match instance.table_name(context.pieces) {
+            Some(name) => self.table(&instance.database, &name, privileges),
+            None => self.everywhere(Privileges::ALL),
+        }
+    }
+
+    fn base_table(&mut self, name: &TableName, privileges: Privileges) {
+        self.add(Need::BaseTable { name: name.clone(), privileges });
+    }
+
     fn any(&mut self, database: &str) {
         if !database.eq_ignore_ascii_case(DEFINITIONS) {
             self.add(Need::Any { database: database.to_owned() });
@@ -167,7 +237,7 @@ impl Asked<'_> {
 
     /// What a statement inside needs.
     fn of_text(&mut self, sql: &[u8]) -> Result<(), Refusal> {
-        for need in needs(sql, self.view, self.catalog)? {
+        for need in own_needs(sql, self.view, self.catalog)? {
             self.add(need);
         }
         Ok(())
@@ -182,9 +252,6 @@ impl Asked<'_> {
             self.everywhere(Privileges::PROCESS);
         }
         if let Some(called) = context.called() {
-            for (database, table) in &called.uses.tables {
-                self.table(database, table, Privileges::SELECT);
-            }
             for sequence in &called.sequences {
                 self.table(&sequence.database, &sequence.name, Privileges::INSERT);
             }
@@ -204,8 +271,7 @@ impl Asked<'_> {
         match context.facts() {
             Ok((_, facts)) => {
                 for instance in &facts.instances {
-                    let name = instance.table.as_ref().map_or(&instance.name, |table| &table.name);
-                    self.table(&instance.database, name, Privileges::SELECT);
+                    self.instance(context, instance, Privileges::SELECT);
                 }
             }
             Err(_) => self.of_names(context, Privileges::SELECT),
@@ -216,6 +282,9 @@ impl Asked<'_> {
     fn of_names(&mut self, context: &Context<'_>, privileges: Privileges) {
         for table in untold::tables(context) {
             self.table(&table.database, &table.name, privileges);
+        }
+        for (database, table) in untold::unknown_tables(context) {
+            self.table(&database, &table, privileges);
         }
         let pieces = context.pieces;
         for index in (0..pieces.len()).filter(|index| pieces.is(*index + 1, TokenKind::Dot)) {
@@ -253,6 +322,10 @@ impl Asked<'_> {
         }
         if all().any(|index| pieces.are_words(index, &["ON", "DUPLICATE", "KEY"])) {
             privileges = privileges.with(Privileges::UPDATE);
+            // MariaDB asks for SELECT even if no column is read.
+            if self.view.sql_mode.is_mariadb() {
+                privileges = privileges.with(Privileges::SELECT);
+            }
         }
         if all().any(|index| pieces.is_word(index, "RETURNING")) {
             privileges = privileges.with(Privileges::SELECT);
@@ -261,6 +334,14 @@ impl Asked<'_> {
             let all = Privileges::SELECT.with(Privileges::DELETE).with(Privileges::UPDATE);
             return self.of_names(context, privileges.with(all));
         };
+        let table = head
+            .database
+            .as_deref()
+            .or(self.view.database)
+            .and_then(|database| self.catalog.table(database, &head.table));
+        if table.is_some_and(|table| indirect::update_reads_columns(pieces, table)) {
+            privileges = privileges.with(Privileges::SELECT);
+        }
         if let Some(database) = head.database.as_deref().or(self.view.database) {
             self.table(database, &head.table, privileges);
         }
@@ -269,9 +350,7 @@ impl Asked<'_> {
                 // The first one is the table that gets the rows.
                 Ok((_, facts)) => {
                     for instance in facts.instances.iter().skip(1) {
-                        let table = instance.table.as_ref();
-                        let name = table.map_or(&instance.name, |table| &table.name);
-                        self.table(&instance.database, name, Privileges::SELECT);
+                        self.instance(context, instance, Privileges::SELECT);
                     }
                 }
                 Err(_) => self.of_names(context, Privileges::SELECT),
@@ -321,81 +400,22 @@ impl Asked<'_> {
                 true => written.with(read),
                 false => read,
             };
-            let name = instance.table.as_ref().map_or(&instance.name, |table| &table.name);
-            self.table(&instance.database, name, privileges);
+            self.instance(context, instance, privileges);
+            if written == Privileges::UPDATE
+                && !stored::is_in_subquery(pieces, instance.pieces.start)
+                && let Some(table) = instance.table_name(pieces)
+            {
+                self.of_view_in_update(&TableName { database: instance.database.clone(), table });
+            }
         }
     }
 
-    fn of_schema_change(&mut self, kind: &DdlKind, tokens: &Tokens<'_>) -> Result<(), Refusal> {
-        let database =
-            |name: &String, privileges| Need::Database { name: name.clone(), privileges };
-        let filled = Privileges::CREATE.with(Privileges::INSERT);
-        let moved = Privileges::ALTER.with(Privileges::DROP);
-        match kind {
-            DdlKind::CreateDatabase { name, .. } => self.add(database(name, Privileges::CREATE)),
-            DdlKind::AlterDatabase { name } => self.add(database(name, Privileges::ALTER)),
-            DdlKind::DropDatabase { name, .. } => self.add(database(name, Privileges::DROP)),
-            DdlKind::CreateTable { table, like, .. } => {
-                self.named(table, Privileges::CREATE);
-                if let Some(like) = like {
-                    self.named(like, Privileges::SELECT);
-                }
-            }
-            DdlKind::CreateTableAs { table, query, .. } => {
-                self.named(table, filled);
-                self.of_text(tokens.sql.get(query.clone()).unwrap_or_default())?;
-            }
-            DdlKind::AlterTable { table, renamed } => {
-                let index = ["CREATE", "DROP"].iter().any(|verb| tokens.is_keyword(0, verb));
-                self.named(table, if index { Privileges::INDEX } else { Privileges::ALTER });
-                if let Some(renamed) = renamed {
-                    self.named(table, moved);
-                    self.named(renamed, filled);
-                }
-            }
-            DdlKind::CreateGlobalIndex { table, .. } | DdlKind::DropGlobalIndex { table, .. } => {
-                self.named(table, Privileges::INDEX);
-            }
-            DdlKind::Reshard { table, .. } => self.named(table, Privileges::ALTER),
-            DdlKind::DropTables { tables, .. } | DdlKind::DropViews { views: tables, .. } => {
-                tables.iter().for_each(|table| self.named(table, Privileges::DROP));
-            }
-            DdlKind::TruncateTable { table } => self.named(table, Privileges::DROP),
-            DdlKind::RenameTables { pairs } => {
-                for (from, to) in pairs {
-                    self.named(from, moved);
-                    self.named(to, filled);
-                }
-            }
-            DdlKind::CreateView { view, there, .. } => {
-                let replaced = match there {
-                    WhereThere::Refused | WhereThere::Kept => Privileges::NONE,
-                    WhereThere::Replaced | WhereThere::Needed => Privileges::DROP,
-                };
-                self.named(view, Privileges::CREATE_VIEW.with(replaced));
-                let query = (0..tokens.len()).find(|index| {
-                    ["SELECT", "WITH", "VALUES", "TABLE"]
-                        .iter()
-                        .any(|word| tokens.is_keyword(*index, word))
-                });
-                self.of_text(tokens_from(tokens, query.unwrap_or(tokens.len())))?;
-            }
-        }
-        if let DdlKind::CreateTable { table, .. }
-        | DdlKind::CreateTableAs { table, .. }
-        | DdlKind::AlterTable { table, .. } = kind
-        {
-            self.of_table_definition(tokens, &table.database);
-        }
-        for index in (0..tokens.len()).filter(|index| tokens.is_keyword(*index, "REFERENCES")) {
-            if let Ok(parent) = (Cursor { tokens, index: index + 1 }).table(self.view.database) {
-                self.named(&parent, Privileges::REFERENCES);
-            }
-        }
-        Ok(())
-    }
-
-    fn of_session(&mut self, statement: &SessionStatement, sql: &[u8]) -> Result<(), Refusal> {
+    fn of_session(
+        &mut self,
+        statement: &SessionStatement,
+        tokens: &Tokens<'_>,
+    ) -> Result<(), Refusal> {
+        let sql = tokens.sql;
         match statement {
             SessionStatement::Set { assignments } => {
                 let global = |one: &Assignment| {
@@ -421,56 +441,29 @@ impl Asked<'_> {
             }
             // The condition is looked at when it runs, as a query.
             SessionStatement::ShowWhere { show, .. } => self.of_text(show)?,
-            SessionStatement::ShowCreateTable { table } => self.any(&table.database),
+            SessionStatement::ShowCreateTable { table } => self.of_shown_definition(table),
             SessionStatement::Temporary(statement) => {
                 if let TemporaryTable::Create { table, filled, .. } = &**statement {
                     let name = table.database.clone();
                     let privileges = Privileges::CREATE_TEMPORARY_TABLES;
                     self.add(Need::Database { name, privileges });
-                    let tokens = Lexer::tokenize(sql, self.view.sql_mode)?;
-                    self.of_table_definition(&tokens, &table.database);
+                    self.of_table_definition(tokens, &table.database);
+                    self.of_like(tokens);
                     if let Some(filled) = filled {
                         self.of_text(sql.get(filled.query.clone()).unwrap_or_default())?;
                     }
                 }
             }
-            SessionStatement::Routine(statement) => {
-                let (name, privilege) = match &**statement {
-                    RoutineStatement::Create { name, .. } => (name, "CREATE ROUTINE"),
-                    RoutineStatement::Drop { name, .. } => (name, "ALTER ROUTINE"),
-                };
-                let privileges = Privileges::named(privilege).unwrap_or(Privileges::ALL);
-                self.add(Need::Database { name: name.database.clone(), privileges });
-                if let RoutineStatement::Create { or_replace: true, .. } = &**statement {
-                    let privileges = Privileges::named("ALTER ROUTINE").unwrap_or(Privileges::ALL);
-                    self.add(Need::Database { name: name.database.clone(), privileges });
-                }
-                // A function runs on the servers; a procedure's statements are checked as they run.
-                if let RoutineStatement::Create { uses: Some(_), .. } = &**statement {
-                    self.of_calls(&Pieces::of(sql, self.view.sql_mode)?, Some(&name.database));
-                    self.needs.retain(|need| *need != Need::Function { name: name.clone() });
+            SessionStatement::Routine(statement) => self.of_routine(statement, tokens),
+            SessionStatement::Trigger(statement) => self.of_trigger(statement, tokens),
+            SessionStatement::ShowDefinitions(Shown::Indexes(name) | Shown::Columns(name)) => {
+                self.of_shown(tokens);
+                if !name.database.eq_ignore_ascii_case(DEFINITIONS) {
+                    self.add(Need::Listing { name: name.clone() });
+                    self.of_listed_view(name);
                 }
             }
-            SessionStatement::Trigger(statement) => match &**statement {
-                TriggerStatement::Create { table, .. } => {
-                    self.named(table, Privileges::TRIGGER);
-                    self.of_calls(&Pieces::of(sql, self.view.sql_mode)?, Some(&table.database));
-                }
-                // Its table is not named.
-                TriggerStatement::Drop { name, .. } => {
-                    let name = name.database.clone();
-                    self.add(Need::Database { name, privileges: Privileges::TRIGGER });
-                }
-            },
-            SessionStatement::ShowDefinitions(_) => {
-                let tokens = Lexer::tokenize(sql, self.view.sql_mode)?;
-                self.of_shown(&tokens);
-            }
-            // Its statements are looked at when they run.
-            SessionStatement::Call { name } => {
-                let privileges = Privileges::named("EXECUTE").unwrap_or(Privileges::ALL);
-                self.add(Need::Database { name: name.database.clone(), privileges });
-            }
+            SessionStatement::ShowDefinitions(_) => self.of_shown(tokens),
             SessionStatement::ShowTableStatus { database } => {
                 if let Some(database) = database.as_deref().or(self.view.database) {
                     self.any(database);
@@ -503,6 +496,8 @@ impl Asked<'_> {
             | SessionStatement::ShowDatabases { .. }
             | SessionStatement::Use { .. }
             | SessionStatement::Kill { .. }
+            // EXECUTE is checked as each procedure is entered, and its statements as they run.
+            | SessionStatement::Call { .. }
             // The text inside is looked at when it is prepared, and when it is executed.
             | SessionStatement::Prepare { .. }
             | SessionStatement::Execute { .. }
@@ -523,30 +518,6 @@ impl Asked<'_> {
             | SessionStatement::ShowTransactionStatus { .. } => {}
         }
         Ok(())
-    }
-
-    /// SHOW and DESCRIBE that any one shard answers.
-    fn of_shown(&mut self, tokens: &Tokens<'_>) {
-        let cursor = Cursor { tokens, index: 0 };
-        if cursor.are("SHOW CREATE USER") {
-            return self.table("mysql", "user", Privileges::SELECT);
-        }
-        let replicas = ["SHOW SLAVE", "SHOW ALL SLAVES", "SHOW REPLICA", "SHOW ALL REPLICAS"];
-        if replicas.iter().any(|words| cursor.are(words)) {
-            return self.everywhere(Privileges::REPLICATION_CLIENT);
-        }
-        if cursor.are("SHOW ENGINE") {
-            return self.everywhere(Privileges::PROCESS);
-        }
-        let names = (1..tokens.len()).filter_map(|index| tokens.identifier(index));
-        let databases: Vec<String> = names
-            .filter(|name| self.catalog.databases.contains_key(name.as_ref()))
-            .map(|name| name.into_owned())
-            .collect();
-        match (databases.as_slice(), self.view.database) {
-            ([], Some(database)) => self.any(database),
-            (named, _) => named.iter().for_each(|database| self.any(database)),
-        }
     }
 }
 

@@ -41,7 +41,8 @@ async fn calls_mean_the_same_to_all_sessions() -> Result<()> {
     sql::run(&mut here, &[function]).await?;
     ensure!(sql::value(&mut there, "SELECT e.n()").await? == "8");
     let options: OptsBuilder = client_options(cluster.proxies[0].port()).user(Some("other"));
-    ensure!(sql::error_of(&mut sql::connect(options).await?, "SELECT e.n()").await? == 1142);
+    // The function reads with its definer's privileges.
+    ensure!(sql::value(&mut sql::connect(options).await?, "SELECT e.n()").await? == "8");
 
     sql::run(&mut here, &["DO GET_LOCK('one', 0)"]).await?;
     ensure!(sql::value(&mut there, "SELECT IS_USED_LOCK('one')").await? == here.id().to_string());

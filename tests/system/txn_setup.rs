@@ -117,8 +117,8 @@ async fn proxies_set_one_shard_up_at_once_and_again() -> Result<()> {
     ensure!(sql::value(&mut direct, registered).await? == "1,2,3,4,5,6,7,8");
     let version = packets::SCHEMA_VERSION.to_string();
     ensure!(sql::value(&mut direct, packets::READ_VERSION).await? == version);
-    let (mine, theirs) = ("'shardline-1'@'localhost'", "'shardline'@'localhost'");
-    ensure!(grants(&mut direct, mine).await? == grants(&mut direct, theirs).await?);
+    let granted = grants(&mut direct, "'shardline-1'@'localhost'").await?.concat();
+    ensure!(granted.contains("ON `%`.*") && granted.contains("USAGE ON *.*"), "{granted}");
     Ok(())
 }
 

@@ -284,3 +284,37 @@ async fn a_process_of_the_harness_ends_with_it() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_pipe_is_no_panic() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1"], None).await?;
+    let (reader, writer) = std::io::pipe()?;
+    drop(reader);
+    let mut command = tokio::process::Command::new(shardline()?);
+    command.args(["status", "--dir"]).arg(cluster.dir());
+    let child = command.stdout(writer).stderr(std::process::Stdio::piped()).spawn()?;
+    let output = child.wait_with_output().await?;
+    ensure!(output.stderr.is_empty() && output.status.code() != Some(101), "{}", text(&output));
+    cluster.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_is_too_old_is_refused_by_name() -> Result<()> {
+    let folder = Folder::new()?;
+    let server = folder.path().join("mysqld");
+    // Written by another process, so that no thread of this one holds it open while it is run.
+    let script = r#"printf '#!/bin/sh\necho mysqld Ver 5.7.44 for Linux\n' >"$0" && chmod +x "$0""#;
+    tokio::process::Command::new("sh").args(["-c", script]).arg(&server).status().await?;
+    let dir = folder.path().join("c");
+    let words = [
+        "up".as_ref(),
+        "--dir".as_ref(),
+        dir.as_os_str(),
+        "--mariadbd".as_ref(),
+        server.as_os_str(),
+    ];
+    let output = run_shardline(words).await?;
+    ended_with(&output, 4)?;
+    ensure!(text(&output).contains("5.7.44 and must be MySQL 8.0"), "{}", text(&output));
+    Ok(())
+}

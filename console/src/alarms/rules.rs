@@ -414,6 +414,26 @@ pub const RULES: &[Rule] = &[
         },
     },
     Rule {
+        id: "task_panicked",
+        level: High,
+        title: Words("A task has crashed in a proxy", "代理中有任务崩溃"),
+        advice: Words(
+            "Background tasks restart by themselves. This is a bug: report it with that proxy's log",
+            "后台任务会自动重启。这是程序缺陷，请附上该代理的日志报告问题",
+        ),
+        page: "topology",
+        limit: 60,
+        unit: "min",
+        for_s: 0,
+        look: |facts, limit| {
+            let recent = facts
+                .panic
+                .iter()
+                .filter(|one| facts.now_unix_s.saturating_sub(one.unix_s) / 60 < limit);
+            recent.map(|one| Signal::new("proxies", &one.description)).collect()
+        },
+    },
+    Rule {
         id: "job_failed",
         level: High,
         title: Words("A job has failed", "任务失败"),

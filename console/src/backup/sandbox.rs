@@ -75,6 +75,7 @@ fn failed(failure: Failure) -> OperationError {
 pub async fn prove(
     kept: &Arc<Kept>,
     shards: u32,
+    server: Option<&Path>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Proof, OperationError> {
@@ -82,7 +83,7 @@ pub async fn prove(
     let begun = Instant::now();
     let dir = kept.room().join(format!(".{}.sandbox", kept.manifest.id));
     let wanted = ["--shards".into(), shards.to_string().into()];
-    let sandbox = Sandbox::start(&dir, &wanted, READY_MAX).await?;
+    let sandbox = Sandbox::start(&dir, &wanted, server, READY_MAX).await?;
     let meta = sandbox.meta().await?;
     let target = Target { login: sandbox.login(), meta: meta.clone() };
     let proved = async {
@@ -120,12 +121,16 @@ fn remove(dir: &Path) -> Result<(), OperationError> {
 
 impl Sandbox {
     /// Starts a new cluster in a folder, with these arguments of `up`. What is left of another one there is removed.
+    /// `server` is the server program of the cluster that is backed up, if this process knows it.
     pub(crate) async fn start(
         dir: &Path,
         wanted: &[OsString],
+        server: Option<&Path>,
         patience: Duration,
     ) -> Result<Self, OperationError> {
         remove(dir)?;
+        let server = server.into_iter().flat_map(|path| ["--mariadbd".into(), path.into()]);
+        let wanted = &wanted.iter().cloned().chain(server).collect::<Vec<OsString>>();
         let begun = Instant::now();
         let mut started = Self::start_anew(dir, wanted, patience).await;
         for _ in 1..STARTS_MAX {

@@ -160,12 +160,24 @@ fn described(wanted: &Wanted, catalog: &Catalog, unix_s: u64) -> Result<Manifest
             .map(|name| DatabaseEntry { name: name.clone(), create: String::new() })
             .collect(),
         tables: Vec::new(),
-        definitions: definitions.cloned().collect(),
+        definitions: definitions.map(|one| with_definer(one, catalog)).collect(),
         rules: catalog.rules.iter().map(rule).collect(),
         users: catalog.users.keys().cloned().collect(),
         configuration: None,
         recipients: wanted.recipients.texts(),
     })
+}
+
+/// Only the catalog has the definers of views and functions.
+fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
+    let DefinitionEntry { kind, database, name, create } = entry;
+    let definer = match kind.as_str() {
+        "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
+        "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
+        _ => None,
+    };
+    let create = definer.map_or_else(|| create.clone(), |definer| definer.shown_in(create));
+    DefinitionEntry { create, ..entry.clone() }
 }
 
 /// The tables with rows of their own, in the order in which they were made.

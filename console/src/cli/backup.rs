@@ -174,6 +174,13 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
     let begun: BackupView = api.post("/api/v1/backups", &request).await?;
     let done = watch(&api, &backup_path(&begun.id), arguments.wait, backup_now).await?;
     print(&done, arguments.api.output)?;
+    if !done.omitted.is_empty() {
+        eprintln!(
+            "warning: the backup lacks tables that the cluster has not registered: {}\n  \
+             hint: run CREATE DATABASE IF NOT EXISTS for their database, then take another backup",
+            done.omitted.join(", ")
+        );
+    }
     ended(&done.state, done.error.as_deref(), "the backup")
 }
 
@@ -359,6 +366,9 @@ fn print(backup: &BackupView, output: Output) -> Result<(), Failure> {
     }
     if !backup.databases.is_empty() {
         println!("Databases: {}", backup.databases.join(", "));
+    }
+    if !backup.omitted.is_empty() {
+        println!("Omitted, because not registered: {}", backup.omitted.join(", "));
     }
     if let Some(check) = &backup.verification {
         println!("Checked: {} ({})", moment(check.began_unix_s), check.state);

@@ -15,6 +15,7 @@ use crate::{
         summary,
     },
 };
+use shardline_proxy::distributed::unsupported_server;
 use std::{env, path::PathBuf, time::Duration};
 
 /// How long a process that has just taken the folder may take to say what it runs.
@@ -90,7 +91,14 @@ fn find_programs(arguments: &UpArguments) -> Result<Programs, Failure> {
         Some(path) => env::split_paths(path).collect::<Vec<PathBuf>>(),
         None => Programs::default_folders(),
     };
-    Ok(Programs::find(arguments.mariadbd.as_deref(), &folders)?)
+    let programs = Programs::find(arguments.mariadbd.as_deref(), &folders)?;
+    match unsupported_server(&programs.version, None) {
+        None => Ok(programs),
+        Some(reason) => {
+            let message = format!("{} is not supported: {reason}", programs.server.display());
+            Err(Failure::new(Reason::Unavailable, message).hint("name another with --mariadbd"))
+        }
+    }
 }
 
 /// A second `up` on a folder: fine when it asks for what runs.

@@ -123,7 +123,16 @@ pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile
     })?;
     file.resolve(references)?;
     file.check()?;
+    file.limits.check().map_err(|message| Fault { place: place_of_limits(text), message })?;
     Ok(file)
+}
+
+fn place_of_limits(text: &str) -> (u64, u64) {
+    #[derive(serde::Deserialize)]
+    struct Section {
+        limits: serde_saphyr::Spanned<serde::de::IgnoredAny>,
+    }
+    from_yaml::<Section>(text).map_or((1, 1), |section| place_of(&section.limits.referenced))
 }
 
 /// Checks `apiVersion` first: a file of a later version has keys that would be called unknown.

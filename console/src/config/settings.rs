@@ -56,6 +56,30 @@ pub struct Limits {
     pub compute_timeout_ms: Option<u64>,
 }
 
+impl Limits {
+    /// Refuses a limit under which no statement could run.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let wide = |value: Option<usize>| value.map(|value| value as u64);
+        let least = [
+            ("sessions_max", wide(self.sessions_max), 1),
+            ("shard_connections_max", wide(self.shard_connections_max), 1),
+            ("checkout_timeout_ms", self.checkout_timeout_ms, 1),
+            ("packet_bytes_max", wide(self.packet_bytes_max), 1_024),
+            ("merge_bytes_max", wide(self.merge_bytes_max), 1),
+            ("compute_rows_max", wide(self.compute_rows_max), 1),
+            ("compute_bytes_max", wide(self.compute_bytes_max), 1),
+            ("compute_timeout_ms", self.compute_timeout_ms, 1),
+        ];
+        match least.into_iter().find(|(_, value, least)| value.is_some_and(|value| value < *least))
+        {
+            Some((name, _, least)) => {
+                Err(format!("limits.{name} must be at least {least}; remove it to get the default"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
 /// How every proxy works. What is absent has the proxy's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

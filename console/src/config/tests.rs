@@ -75,3 +75,10 @@ fn a_missing_file_is_named() {
     let error = load(Path::new("/nonexistent/cluster.yaml"), no_variables).expect_err("missing");
     assert!(error.to_string().contains("/nonexistent/cluster.yaml"), "{error}");
 }
+
+#[test]
+fn a_limit_that_allows_nothing_is_an_error() {
+    let fault = fault("apiVersion: shardline/v1\nlimits: {shard_connections_max: 0}\n");
+    assert!(fault.message.contains("shard_connections_max must be at least 1"), "{fault:?}");
+    assert_eq!(fault.place.0, 2);
+}

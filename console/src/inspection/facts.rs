@@ -24,6 +24,8 @@ pub struct Facts {
     pub unfenced: u64,
     /// The last read that has checked itself and found other rows.
     pub difference: Option<shardline_proxy::difference::Difference>,
+    /// The last panic of a task.
+    pub panic: Option<shardline_proxy::panics::ReportedPanic>,
     /// Transactions over several shards that are not done with.
     pub transactions: Vec<TransactionFacts>,
     /// What statements cost.
@@ -150,6 +152,14 @@ pub struct ServerTable {
     pub next_number: Option<u64>,
     /// A sum over its columns, which is the same where these are.
     pub columns: String,
+    /// A sum over its columns' collations, as [`collation_sum`] computes it.
+    pub collations: u64,
+}
+
+/// Sums the CRC-32 of `position|collation` over the columns that have a collation.
+pub fn collation_sum(columns: &[shardline_model::catalog::Column]) -> u64 {
+    let collations = (1..).zip(columns).filter_map(|(at, one)| Some((at, one.collation.as_ref()?)));
+    collations.map(|(at, name)| u64::from(crc32fast::hash(format!("{at}|{name}").as_bytes()))).sum()
 }
 
 /// An index on a server.
@@ -186,6 +196,10 @@ pub struct TableFacts {
     pub shards: Vec<String>,
     /// The type of the column that numbers are given out for.
     pub numbered: Option<NumberedColumn>,
+    /// The [`collation_sum`] of its columns.
+    pub collations: u64,
+    /// Whether it is a view without a recorded definer.
+    pub lacks_definer: bool,
     /// Whether it has a primary key.
     pub primary_key: bool,
     /// Whether rows or its definition are on their way.

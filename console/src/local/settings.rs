@@ -111,10 +111,12 @@ impl ServerSettings {
 /// a group can be the primary. A replica that hears nothing for a second, not even one of four
 /// heartbeats, takes the primary for gone. One that was copied may have an account already whose statement comes later:
 /// it passes over that (1396).
-const REPLICATION: [&str; 7] = [
+///
+/// `rpl_semi_sync_slave_enabled` is set when a replica is started, never here: as a startup option it
+/// makes crash recovery truncate acknowledged commits before MariaDB 10.6.19, 10.11.9 and 11.4.3.
+const REPLICATION: [&str; 6] = [
     "--log-slave-updates=ON",
     "--gtid-strict-mode=ON",
-    "--rpl-semi-sync-slave-enabled=ON",
     "--slave-net-timeout=1",
     "--slave-skip-errors=1396",
     "--slave-parallel-threads=4",
@@ -230,6 +232,8 @@ mod tests {
         for wanted in ["--innodb-flush-log-at-trx-commit=1", "--bind-address=127.0.0.1"] {
             assert!(arguments.iter().any(|argument| argument == wanted), "{wanted}");
         }
+        let truncates = |argument: &OsString| argument.to_string_lossy().contains("slave-enabled");
+        assert!(!arguments.iter().any(truncates));
         assert_eq!(arguments.last().expect("some"), "--tmp-table-size=1M");
     }
 }

@@ -307,7 +307,7 @@ impl Operations {
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
         let past = Past::find(&folder, Some(at_ms))?;
-        Ok(Archived { folder, past })
+        Ok(Archived { folder, past, server: self.server_program().map(Path::to_owned) })
     }
 }
 
@@ -324,6 +324,7 @@ impl Keeping {
 pub(super) struct Archived {
     folder: PathBuf,
     past: Past,
+    server: Option<PathBuf>,
 }
 
 impl Archived {
@@ -346,7 +347,7 @@ impl Archived {
             at % 1_000
         );
         let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
-        let sandbox = Sandbox::start(&dir, &arguments, BACK_MAX).await?;
+        let sandbox = Sandbox::start(&dir, &arguments, self.server.as_deref(), BACK_MAX).await?;
         let taken = async {
             let (login, meta) = (sandbox.login(), sandbox.meta().await?);
             let definitions = besides_tables(&dir, &meta).await?;

@@ -1,6 +1,7 @@
 //! Backups: taken, listed, checked, removed. Each is in a folder on the machine of the process that took it; the
 //! catalog knows which there are and where.
 
+use super::definition_facts::NOT_OURS;
 use super::{
     OperationError, Operations,
     archives::Archived,
@@ -120,6 +121,8 @@ pub struct BackupView {
     pub bytes: u64,
     /// Why it failed.
     pub error: Option<String>,
+    /// Tables of the shards' servers that the cluster has not registered, and that it therefore lacks.
+    pub omitted: Vec<String>,
     /// The last check.
     pub verification: Option<VerificationView>,
     /// How far it, or its check, is.
@@ -260,6 +263,7 @@ impl Operations {
             schedule,
             began_unix_s,
             databases: request.databases.iter().take(NAMES_MAX).cloned().collect(),
+            omitted: self.unregistered_tables(&request.databases).await,
             ..BackupView::default()
         };
         let past = request.at.as_deref().map(|at| self.past_moment(at)).transpose()?;
@@ -329,6 +333,35 @@ impl Operations {
         }
     }
 
+    /// The program of the shards' servers, if this process runs them.
+    pub(super) fn server_program(&self) -> Option<&Path> {
+        self.local.get().map(|local| local.program.as_path())
+    }
+
+    /// The tables of these databases, or of all, that a server has and the catalog does not.
+    async fn unregistered_tables(&self, databases: &[String]) -> Vec<String> {
+        let sql = format!(
+            "SELECT table_schema, table_name FROM information_schema.tables \
+             WHERE table_type <> 'VIEW' AND table_schema NOT IN {NOT_OURS}"
+        );
+        let mut found = BTreeSet::new();
+        for shard in self.catalog().shards.values() {
+            // A shard that does not answer fails the backup itself.
+            let Ok(mut server) = self.server(&shard.name, &shard.primary).await else { continue };
+            let rows = server.texts(&sql).await.unwrap_or_default();
+            let catalog = self.catalog();
+            for [database, table] in
+                rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok())
+            {
+                let is_wanted = databases.is_empty() || databases.contains(&database);
+                if is_wanted && catalog.table(&database, &table).is_none() {
+                    found.insert(format!("{database}.{table}"));
+                }
+            }
+        }
+        found.into_iter().take(NAMES_MAX).collect()
+    }
+
     /// Views and stored programs, as the oldest shard has them.
     async fn besides_tables(&self) -> Result<Vec<DefinitionEntry>, OperationError> {
         let catalog = self.catalog();
@@ -388,7 +421,8 @@ impl Operations {
             if request.restore && findings.is_empty() {
                 let before = u32::try_from(kept.manifest.shards.len()).unwrap_or(1);
                 let shards = request.shards.unwrap_or(before.max(1));
-                let proof = prove(&kept, shards, workers, &running.progress).await?;
+                let proof =
+                    prove(&kept, shards, self.server_program(), workers, &running.progress).await?;
                 verification.recovery_ms = u64::try_from(proof.recovery.as_millis()).ok();
                 findings = proof.findings;
             }

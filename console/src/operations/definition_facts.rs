@@ -12,7 +12,8 @@ const TABLES_MAX: usize = 10_000;
 /// The most indexes.
 const INDEXES_MAX: usize = 50_000;
 /// What is a server's own, or ours.
-const NOT_OURS: &str = "('information_schema', 'performance_schema', 'mysql', 'sys', '_shardline')";
+pub(super) const NOT_OURS: &str =
+    "('information_schema', 'performance_schema', 'mysql', 'sys', '_shardline')";
 /// Accounts that servers make for themselves; nobody can log in to them.
 const OF_SERVERS: [&str; 4] = ["mariadb.sys", "mysql.sys", "mysql.session", "mysql.infoschema"];
 /// Proofs that need no password: who somebody is on the machine.
@@ -45,13 +46,14 @@ async fn tables(server: &mut Server) -> Result<Vec<ServerTable>, OperationError>
     // Columns are compared by a sum, so that not all of them are sent.
     let sums = format!(
         "SELECT table_schema, table_name, SUM(CRC32(CONCAT_WS('|', ordinal_position, column_name, column_type, \
-         is_nullable))) FROM information_schema.columns WHERE table_schema NOT IN {NOT_OURS} GROUP BY 1, 2"
+         is_nullable))), IFNULL(SUM(CRC32(CONCAT(ordinal_position, '|', collation_name))), 0) \
+         FROM information_schema.columns WHERE table_schema NOT IN {NOT_OURS} GROUP BY 1, 2"
     );
     let sum = |row: Vec<String>| {
-        let [database, name, sum] = <[String; 3]>::try_from(row).ok()?;
-        Some(((database, name), sum))
+        let [database, name, sum, collations] = <[String; 4]>::try_from(row).ok()?;
+        Some(((database, name), (sum, number(&collations))))
     };
-    let mut sums: BTreeMap<(String, String), String> =
+    let mut sums: BTreeMap<(String, String), (String, u64)> =
         server.texts(&sums).await?.into_iter().filter_map(sum).collect();
     let sql = format!(
         "SELECT table_schema, table_name, engine, table_rows, data_length + index_length, auto_increment \
@@ -60,7 +62,8 @@ async fn tables(server: &mut Server) -> Result<Vec<ServerTable>, OperationError>
     );
     let table = |row: Vec<String>| {
         let [database, name, engine, rows, bytes, next] = <[String; 6]>::try_from(row).ok()?;
-        let columns = sums.remove(&(database.clone(), name.clone())).unwrap_or_default();
+        let (columns, collations) =
+            sums.remove(&(database.clone(), name.clone())).unwrap_or_default();
         Some(ServerTable {
             database,
             name,
@@ -69,6 +72,7 @@ async fn tables(server: &mut Server) -> Result<Vec<ServerTable>, OperationError>
             bytes: number(&bytes),
             next_number: next.parse().ok(),
             columns,
+            collations,
         })
     };
     Ok(server.texts(&sql).await?.into_iter().filter_map(table).collect())

@@ -103,6 +103,7 @@ impl Operations {
         let overdue = schedules.filter_map(|one| Some((one.schedule.name, one.overdue_s?)));
         facts.overdue_backups = overdue.collect();
         facts.difference = shardline_proxy::difference::Difference::last(&catalog);
+        facts.panic = shardline_proxy::panics::ReportedPanic::last(&catalog);
         facts.found_anew = self.inspection_news();
         facts.archive_behind_s = self.archive_behind_s().await;
         if depth == Depth::Whole {
@@ -341,6 +342,8 @@ fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
         name: table.name.clone(),
         sharded: group.is_some(),
         view: table.is_view(),
+        collations: crate::inspection::facts::collation_sum(&table.columns),
+        lacks_definer: table.is_view() && table.definer.is_none(),
         shard_key: table.key_column_names().into_iter().map(str::to_owned).collect(),
         shards,
         numbered: column.map(|column| NumberedColumn {

@@ -69,6 +69,7 @@ impl Operations {
         let (primary, replicas) = self.new_server(request).await?;
         let catalog = self.catalog();
         let mut target = self.server(&request.name, &primary).await?;
+        target.refuse_unsupported().await?;
         let source = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)).cloned();
         let Some(source) = source else {
             // The first one has nothing to get.

@@ -72,4 +72,5 @@ pub(crate) type StoredRecords = (
     (super::inspection_schedule::InspectionSchedule, crate::inspection::report::Report),
     (super::capacity::Noted, super::configuration::versions::ConfigVersion),
     (shardline_proxy::difference::Difference, shardline_model::function::Uses),
+    shardline_proxy::panics::ReportedPanic,
 );

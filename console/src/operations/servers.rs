@@ -4,6 +4,7 @@ use super::{OperationError, Operations};
 use crate::exit::chain;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
 use shardline_model::catalog::ServerAddress;
+use shardline_proxy::distributed::unsupported_server;
 use shardline_rebalancer::{
     Endpoint,
     driver::{Account, endpoint},
@@ -96,6 +97,17 @@ impl Server {
                 Err(self.failed(sql, &format!("no answer within {seconds} s")))
             }
         }
+    }
+
+    /// Refuses a server of a version or kind that is known not to work.
+    pub(crate) async fn refuse_unsupported(&mut self) -> Result<(), OperationError> {
+        let version = self.texts("SELECT VERSION()").await?.concat().concat();
+        let engine = self.texts("SHOW GLOBAL VARIABLES LIKE 'binlog_storage_engine'").await?;
+        let engine = engine.first().and_then(|row| row.get(1)).map(String::as_str);
+        unsupported_server(&version, engine).map_or(Ok(()), |reason| {
+            let message = format!("the server of shard {} is not supported: {reason}", self.name);
+            Err(OperationError::precondition("unsupported_server", message))
+        })
     }
 
     /// The rows of an answer.

@@ -185,6 +185,8 @@ impl Supervisor {
 
     /// Watches until it is told to stop.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
+        // After a panic, the tasks of the previous run are gone.
+        self.watched.lock().clear();
         let tasks = Tasks::new("supervisor", &stop);
         let mut outage = Outage::default();
         loop {
@@ -224,7 +226,9 @@ impl Supervisor {
         for shard in catalog.shards.values().filter(|shard| !shard.replicas.is_empty()) {
             watched.entry(shard.id).or_insert_with(|| {
                 let stop = tasks.shutdown().child();
-                let watching = Watch::new(self.clone(), shard.id).run(stop.clone());
+                let (supervisor, id, own_stop) = (self.clone(), shard.id, stop.clone());
+                let start = move || Watch::new(supervisor.clone(), id).run(own_stop.clone());
+                let watching = shardline_base::restarting("shard supervisor", stop.clone(), start);
                 tasks.spawn(format!("supervisor of {}", shard.name), Policy::Isolated, watching);
                 stop
             });

@@ -154,8 +154,19 @@ async fn load(
     Ok(())
 }
 
-/// Those that the target does not have. Roles stay where they are: nobody who works through proxies has any.
+/// Copies the roles, and the accounts that the target does not have.
 async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), OperationError> {
+    let roles = "SELECT user FROM mysql.user WHERE is_role = 'Y' AND user <> 'PUBLIC' LIMIT 10000";
+    let roles: Vec<String> =
+        source.texts(roles).await?.concat().iter().map(|role| quoted(role)).collect();
+    for role in &roles {
+        target.order(&format!("CREATE ROLE IF NOT EXISTS {role}")).await?;
+    }
+    for role in &roles {
+        for sql in source.texts(&format!("SHOW GRANTS FOR {role}")).await?.concat() {
+            target.order(&sql).await?;
+        }
+    }
     let all = "SELECT user, host FROM mysql.user WHERE is_role = 'N' AND user <> '' LIMIT 10000";
     let there = target.texts(all).await?;
     for row in source.texts(all).await?.into_iter().filter(|row| !there.contains(row)) {
@@ -166,6 +177,13 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         for sql in made.into_iter().chain(grants).flatten() {
             target.order(&sql).await?;
         }
+    }
+    let admins = "SELECT role, user, host FROM mysql.roles_mapping \
+                  WHERE admin_option = 'Y' AND host <> '' LIMIT 10000";
+    for row in source.texts(admins).await? {
+        let [role, user, host] = row.as_slice() else { continue };
+        let (role, user, host) = (quoted(role), quoted(user), quoted(host));
+        target.order(&format!("GRANT {role} TO {user}@{host} WITH ADMIN OPTION")).await?;
     }
     Ok(())
 }

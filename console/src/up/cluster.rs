@@ -17,7 +17,7 @@ use crate::{
     exit::{Failure, Reason, chain},
     local::{Account, Programs},
     moment::moment,
-    operations::Operations,
+    operations::{Operations, servers::Server},
     ports::HeldPorts,
     supervisor::Supervisor,
 };
@@ -138,6 +138,9 @@ impl Cluster {
         let shards_took = begun.elapsed();
 
         let mut seed = plan::seed(file, folder, &state)?;
+        if !state.progress.seeded {
+            refuse_unsupported(&seed, &account).await?;
+        }
         let brought = match &self.past {
             Some(past) => Some(past::bring(past, folder, &mut seed, &account).await?),
             None => None,
@@ -326,13 +329,25 @@ impl Running {
 
 /// Gives the servers of replica groups their parts, before a proxy needs them.
 async fn set_up_groups(meta: &Arc<MetaClient>, account: &Account) -> Result<(), Failure> {
-    let login = shardline_rebalancer::driver::Account {
-        user: account.user.clone(),
-        password: account.password.clone(),
-        roots: None,
-    };
-    let set_up = Supervisor::new(meta.clone(), login).set_up().await;
+    let set_up = Supervisor::new(meta.clone(), login(account)).set_up().await;
     set_up.map_err(|reason| Failure::new(Reason::Failed, reason))
+}
+
+/// Refuses a new cluster on a server that is known not to work. A server that does not answer yet
+/// is reported by the statements that need it.
+async fn refuse_unsupported(seed: &seed::Seed, account: &Account) -> Result<(), Failure> {
+    for shard in &seed.shards {
+        if let Ok(mut server) = Server::connect(&shard.name, &shard.primary, &login(account)).await
+        {
+            server.refuse_unsupported().await?;
+        }
+    }
+    Ok(())
+}
+
+fn login(account: &Account) -> shardline_rebalancer::driver::Account {
+    let (user, password) = (account.user.clone(), account.password.clone());
+    shardline_rebalancer::driver::Account { user, password, roots: None }
 }
 
 fn loopback(port: u16) -> SocketAddr {

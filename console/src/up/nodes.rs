@@ -70,6 +70,17 @@ impl Parts {
         });
     }
 
+    /// Runs a background task on the current runtime, and restarts it if it panics.
+    pub fn keep_running<F>(
+        &self,
+        name: &'static str,
+        start: impl FnMut(Shutdown) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.tasks.spawn_restarting(name, start);
+    }
+
     /// Waits until a part has ended unasked, and tells why.
     pub async fn failed(&self) -> Failure {
         self.tasks.shutdown().triggered().await;
@@ -232,43 +243,19 @@ pub async fn start_proxy(
     operations.set_driver(driver.clone());
     operations.set_inside(proxy.inside());
     supervisor.set_incarnation(proxy.incarnation());
-    let stop = parts.shutdown().clone();
-    parts.run("supervisor", async move {
-        supervisor.run(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
+    parts.keep_running("supervisor", move |stop| supervisor.clone().run(stop));
     if let Some(collector) = traces_to {
-        let (inside, stop) = (proxy.inside(), parts.shutdown().clone());
-        parts.run("traces", async move {
-            crate::traces::send(collector, inside, names, stop).await;
-            Ok::<(), std::io::Error>(())
+        let inside = proxy.inside();
+        parts.keep_running("traces", move |stop| {
+            crate::traces::send(collector.clone(), inside.clone(), names.clone(), stop)
         });
     }
-    let (follower, stop) = (operations.clone(), parts.shutdown().clone());
-    parts.run("journal", async move {
-        follower.run(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
-    let (watcher, stop) = (operations.clone(), parts.shutdown().clone());
-    parts.run("alarms", async move {
-        watcher.watch_alarms(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
-    let (keeper, stop) = (operations.clone(), parts.shutdown().clone());
-    parts.run("backups", async move {
-        keeper.keep_schedules(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
-    let (keeper, stop) = (operations.clone(), parts.shutdown().clone());
-    parts.run("archive", async move {
-        keeper.keep_archive(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
-    let stop = parts.shutdown().clone();
-    parts.run("jobs", async move {
-        driver.run(stop).await;
-        Ok::<(), std::io::Error>(())
-    });
+    let [journal, alarms, backups, archive] = [(); 4].map(|()| operations.clone());
+    parts.keep_running("journal", move |stop| journal.clone().run(stop));
+    parts.keep_running("alarms", move |stop| alarms.clone().watch_alarms(stop));
+    parts.keep_running("backups", move |stop| backups.clone().keep_schedules(stop));
+    parts.keep_running("archive", move |stop| archive.clone().keep_archive(stop));
+    parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));
     Ok(operations)

@@ -183,12 +183,15 @@ pub struct LocalShards {
     pub(super) folder: Folder,
     pub(super) servers: Mutex<Servers>,
     held: parking_lot::Mutex<HeldPorts>,
+    /// The server program.
+    pub(crate) program: PathBuf,
 }
 
 impl LocalShards {
     /// The running servers of a folder, and the ports of the whole cluster.
     pub fn new(folder: Folder, servers: Servers, held: HeldPorts) -> Self {
-        Self { folder, servers: Mutex::new(servers), held: held.into() }
+        let program = servers.programs.server.clone();
+        Self { folder, servers: Mutex::new(servers), held: held.into(), program }
     }
 
     /// Where backups go when nobody names a place: what removes a cluster leaves them.

@@ -2,7 +2,7 @@
 //! Only there with the feature `fault-points`.
 //!
 //! `"settle.before_end=crash,commit.before_decide=pause:3000@2,scan=error@1"`: a point crashes the process,
-//! waits so many milliseconds, or fails its step; `@n` means only the n-th time that the process comes to
+//! waits so many milliseconds, or fails its step; `=panic` panics there. `@n` means only the n-th time that the process comes to
 //! it, and without it every time. A point that is at several places is also named `settle.before_end/2`
 //! for the place 2 alone.
 
@@ -18,6 +18,7 @@ enum Action {
     Crash,
     Pause(Duration),
     Error,
+    Panic,
 }
 
 #[derive(Debug)]
@@ -58,6 +59,9 @@ impl FaultPlan {
         match self.action(name, place) {
             None => true,
             Some(Action::Crash) => crash(name, place),
+            Some(Action::Panic) => {
+                std::panic::resume_unwind(Box::new(format!("a fault at {name}")))
+            }
             Some(Action::Pause(time)) => {
                 tracing::warn!(name, place, ?time, "pausing at a fault point");
                 tokio::time::sleep(time).await;
@@ -92,6 +96,7 @@ impl Point {
         let action = match what.split_once(':') {
             Some(("pause", time)) => Action::Pause(Duration::from_millis(time.parse().ok()?)),
             None if what == "crash" => Action::Crash,
+            None if what == "panic" => Action::Panic,
             None if what == "error" => Action::Error,
             Some(_) | None => return None,
         };

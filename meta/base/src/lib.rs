@@ -10,6 +10,7 @@ mod backoff;
 mod clock;
 #[cfg(feature = "fault-points")]
 mod fault;
+mod restart;
 mod shutdown;
 mod tasks;
 mod telemetry;
@@ -18,6 +19,7 @@ pub use backoff::{Backoff, BackoffConfig};
 pub use clock::{Clock, ManualClock, SystemClock};
 #[cfg(feature = "fault-points")]
 pub use fault::FaultPlan;
+pub use restart::{TaskPanic, last_panic, restarting};
 pub use shutdown::Shutdown;
 pub use tasks::{Policy, Tasks};
 pub use telemetry::{LogFormat, Telemetry, TelemetryConfig, TelemetryError};

@@ -65,6 +65,20 @@ impl Tasks {
         self.spawn_on(&Handle::current(), name, policy, work);
     }
 
+    /// Starts an essential task that is restarted after a panic. `start` gets the group's shutdown
+    /// node.
+    pub fn spawn_restarting<F>(
+        &self,
+        name: &'static str,
+        mut start: impl FnMut(Shutdown) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let stop = self.shutdown().clone();
+        let work = crate::restarting(name, stop.clone(), move || start(stop.clone()));
+        self.spawn(name, Policy::Essential, work);
+    }
+
     /// Starts a task on another runtime.
     pub fn spawn_on<F>(
         &self,
@@ -171,6 +185,7 @@ impl Drop for Ending {
         let panicked = !self.finished && std::thread::panicking();
         if panicked {
             tracing::error!(group, %task, "task panicked");
+            crate::restart::record(format!("{task} of {group}"));
         }
         if self.policy == Policy::Essential && !self.group.shutdown.is_triggered() {
             if !panicked {

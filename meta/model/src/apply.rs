@@ -2,6 +2,7 @@
 //! that is thrown away when a check fails. What concerns sharding is in `validate`.
 
 mod access;
+mod collations;
 mod global_index;
 mod moves;
 mod record;
@@ -100,6 +101,7 @@ impl Catalog {
                 self.rename_table(database, name, to_database, to_name)?;
             }
             Change::FinalizeUpgrade(_, version) => self.version = self.version.max(*version),
+            Change::CorrectCollations(_, correction) => self.correct_collations(correction)?,
             Change::SetRules(rules) => self.set_rules(rules)?,
             Change::PutUser(user) => self.put_user(user)?,
             Change::DropUser { name } => {
@@ -343,6 +345,7 @@ impl Catalog {
             unique_keys: definition.unique_keys.clone(),
             auto_increment: definition.auto_increment,
             view: definition.view.clone(),
+            definer: definition.definer.clone(),
         };
         validate::definition(&table)?;
         let mut group = None;
@@ -375,6 +378,7 @@ impl Catalog {
         declared: &Declared<'_>,
     ) -> Result<Sharding, ChangeError> {
         let (key_columns, key_types) = validate::shard_key(table, declared.columns)?;
+        self.check_collations_supported(table, &key_types)?;
         if let Some(colocate) = declared.colocate {
             let group = validate::colocation(self, table, &key_types, declared, colocate)?;
             if let Some(one) = self.move_of_group(group) {

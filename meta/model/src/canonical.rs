@@ -15,9 +15,13 @@
 
 use crate::{
     collation,
-    key::{KeyCollation, KeyError, KeyPart, KeyType, KeyUse, Literal, YEAR_MIN},
+    key::{
+        CollatedType, KeyCollation, KeyError, KeyPart, KeyType, KeyUse, Literal, TEXT_CHARS_MAX,
+        YEAR_MIN,
+    },
     temporal, uuid,
 };
+use std::borrow::Cow;
 
 /// Doubles hold every integer below this, and no two integers below it are one double.
 const DOUBLE_EXACT: i128 = 1 << 53;
@@ -44,6 +48,7 @@ impl KeyType {
                 decimal(literal, usage, *precision, *scale)
             }
             KeyType::Text { .. } => self.text(literal, usage),
+            KeyType::Collated(_, column) => collated(*column, literal, usage),
             KeyType::Binary { bytes_max, fixed } => binary(literal, usage, *bytes_max, *fixed),
             KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } => {
                 self.temporal(literal)
@@ -67,14 +72,7 @@ impl KeyType {
         let KeyType::Text { charset, collation, chars_max, .. } = self else {
             return None;
         };
-        let text = match (literal, usage) {
-            (Literal::Text(text), _) => std::borrow::Cow::Borrowed(text.as_ref()),
-            // Compared, a text and a number are compared as numbers.
-            (Literal::Integer(value), KeyUse::Store) if INTEGER_LITERALS.contains(value) => {
-                std::borrow::Cow::Owned(value.to_string())
-            }
-            _ => return None,
-        };
+        let text = string(literal, usage)?;
         if usage == KeyUse::Store
             && *collation == KeyCollation::NopadBin
             && text.chars().count() > *chars_max as usize
@@ -96,6 +94,30 @@ impl KeyType {
         };
         value.map(KeyPart::Temporal)
     }
+}
+
+/// The string that a literal is for a CHAR or VARCHAR column.
+fn string<'a>(literal: &'a Literal<'_>, usage: KeyUse) -> Option<Cow<'a, str>> {
+    match (literal, usage) {
+        (Literal::Text(text), _) => Some(Cow::Borrowed(text)),
+        // Compared, a text and a number are compared as numbers.
+        (Literal::Integer(value), KeyUse::Store) if INTEGER_LITERALS.contains(value) => {
+            Some(Cow::Owned(value.to_string()))
+        }
+        _ => None,
+    }
+}
+
+fn collated(column: CollatedType, literal: &Literal<'_>, usage: KeyUse) -> Option<KeyPart> {
+    let written = string(literal, usage)?;
+    let text = if column.trims() { written.trim_end_matches(' ') } else { &written };
+    // Whether a NO PAD CHAR column matches trailing spaces depends on the query plan.
+    let is_ambiguous =
+        usage == KeyUse::Compare && !column.collation.pads() && text.len() < written.len();
+    if is_ambiguous || text.chars().count() > TEXT_CHARS_MAX as usize {
+        return None;
+    }
+    column.collation.look_up(text).map(KeyPart::from)
 }
 
 fn integer(literal: &Literal<'_>, usage: KeyUse, min: i128, max: i128) -> Option<KeyPart> {

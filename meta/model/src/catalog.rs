@@ -4,6 +4,7 @@
 use crate::{
     access::Access,
     barrier::Barrier,
+    definer::Definer,
     global_index::GlobalIndex,
     guard::Guard,
     id::{Epoch, GroupId, JobId, MoveId, ShardId, TableId},
@@ -162,6 +163,10 @@ pub struct Table {
     /// The SELECT of a view, with full names, which reads alike in every `sql_mode`; None for a table. Views have no
     /// rows of their own, and are there on every shard.
     pub view: Option<String>,
+    /// A view's definer. None for a table, and for a view created before cluster version 3, whose
+    /// underlying tables need no privileges.
+    #[serde(default, with = "Since::<3>")]
+    pub definer: Option<Definer>,
 }
 
 impl Table {

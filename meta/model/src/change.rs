@@ -5,6 +5,7 @@ mod error;
 
 pub use error::ChangeError;
 
+use crate::schema::CollationCorrection;
 use crate::{
     access::{ApiToken, AuditNote, ConsoleUser},
     catalog::{Apart, Catalog, Column, ServerAddress, TableRule, UniqueKey, User},
@@ -416,6 +417,9 @@ pub enum Change {
     },
     /// Raises the cluster version, unless it is that high already. It cannot be undone.
     FinalizeUpgrade(Requires<2>, ClusterVersion),
+    /// Records the collations that columns really have. The schema change that makes it moves the
+    /// rows to their new shards first.
+    CorrectCollations(Requires<3>, CollationCorrection),
 }
 
 impl Change {
@@ -442,6 +446,7 @@ impl Change {
             }
             Change::SetCluster { .. }
             | Change::FinalizeUpgrade(..)
+            | Change::CorrectCollations(..)
             | Change::AddShard { .. }
             | Change::JoinShard { .. }
             | Change::SetApart { .. }

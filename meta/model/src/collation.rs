@@ -1,4 +1,4 @@
-//! How texts become canonical under the accepted collations: folding, padding, and what
+//! How texts become canonical under the built-in collations: folding, padding, and what
 //! a character set can hold. The servers' counterpart is in [`crate::predicate`].
 
 use crate::{
@@ -18,7 +18,7 @@ const LATIN1_HIGH: [u16; 32] = [
 const REPLACEMENT: char = '\u{FFFD}';
 
 /// The character set and collation of a column by the collation's name on a server;
-/// None when no canonical form is proven for it.
+/// None for those that [`crate::server_collation`] handles.
 pub(crate) fn of_name(name: &str) -> Option<(KeyCharset, KeyCollation)> {
     use KeyCharset::{Ascii, Latin1, Utf8mb3, Utf8mb4};
     use KeyCollation::{AsciiCi, Bin, GeneralCi, NopadBin};

@@ -4,7 +4,12 @@
 use crate::{
     catalog::Column,
     collation,
-    key::{BINARY_BYTES_MAX, DECIMAL_DIGITS_MAX, KeyCollation, KeyType, TEXT_CHARS_MAX, YEAR_MIN},
+    key::{
+        BINARY_BYTES_MAX, CollatedType, DECIMAL_DIGITS_MAX, KeyCollation, KeyType, TEXT_CHARS_MAX,
+        YEAR_MIN,
+    },
+    server_collation::ServerCollation,
+    version::Requires,
 };
 use smallvec::SmallVec;
 
@@ -24,8 +29,7 @@ impl KeyType {
     /// The key type of a column.
     ///
     /// # Errors
-    /// When the column is nullable or generated, or when its type or collation has no
-    /// canonical form that is proven to agree with the servers.
+    /// When the column is nullable or generated, or its type cannot be a shard key.
     pub fn of_column(column: &Column) -> Result<KeyType, KeyTypeError> {
         let refuse = |reason: String, fix: &str| {
             Err(KeyTypeError { column: column.name.clone(), reason, fix: fix.to_owned() })
@@ -72,7 +76,7 @@ fn fix_for(type_name: &str) -> &'static str {
         "float" | "double" | "real" => "declare it DECIMAL or an integer type",
         "timestamp" => "declare it DATETIME, which does not depend on the session's time zone",
         "enum" | "set" | "tinytext" | "text" | "mediumtext" | "longtext" | "json" => {
-            "declare it VARCHAR with a _bin collation such as utf8mb4_bin"
+            "declare it VARCHAR"
         }
         "tinyblob" | "blob" | "mediumblob" | "longblob" | "bit" => "declare it VARBINARY",
         "inet4" | "inet6" => "declare it VARBINARY(16)",
@@ -114,24 +118,19 @@ fn text(parsed: &TypeText<'_>, name: Option<&str>) -> Result<KeyType, Refused> {
             "declare it VARCHAR(1024) or shorter",
         ));
     }
-    let name = name.unwrap_or("unknown");
-    let Some((charset, collation)) = collation::of_name(name) else {
-        return Err((
-            format!(
-                "the equality of its collation {name} cannot be reproduced exactly outside the server"
-            ),
-            "declare it with a _bin collation such as COLLATE utf8mb4_bin, or with utf8mb4_general_ci",
-        ));
-    };
     let padded_char = parsed.name == "char";
-    if padded_char && collation == KeyCollation::NopadBin {
-        // Servers compare such a column without padding and sort it with.
-        return Err((
-            format!("servers do not order CHAR with the NO PAD collation {name} one way"),
-            "declare it VARCHAR",
-        ));
+    match name.and_then(collation::of_name) {
+        // Servers compare a NO PAD CHAR without padding and sort it with.
+        Some((_, KeyCollation::NopadBin)) if padded_char => {}
+        Some((charset, collation)) => {
+            return Ok(KeyType::Text { charset, collation, chars_max, padded_char });
+        }
+        None => {}
     }
-    Ok(KeyType::Text { charset, collation, chars_max, padded_char })
+    let collation = name.and_then(ServerCollation::named);
+    let collation =
+        collation.ok_or(("its collation is unknown".to_owned(), "add a COLLATE clause"))?;
+    Ok(KeyType::Collated(Requires, CollatedType { collation, chars_max, padded_char }))
 }
 
 fn binary(parsed: &TypeText<'_>) -> Result<KeyType, Refused> {
@@ -229,13 +228,6 @@ mod tests {
     #[test]
     fn refusals_say_the_fix() {
         let text = |column: &Column| KeyType::of_column(column).unwrap_err().to_string();
-        assert_eq!(
-            text(&column("varchar(20)", Some("utf8mb4_unicode_ci"))),
-            "column 'k' cannot be a shard key: the equality of its collation utf8mb4_unicode_ci cannot be \
-             reproduced exactly outside the server; declare it with a _bin collation such as COLLATE \
-             utf8mb4_bin, or with utf8mb4_general_ci"
-        );
-        assert!(text(&column("char(3)", Some("utf8mb4_nopad_bin"))).contains("declare it VARCHAR"));
         assert!(text(&column("timestamp", None)).contains("DATETIME"));
         assert!(text(&column("enum('a','b')", Some("utf8mb4_bin"))).contains("VARCHAR"));
         assert!(text(&column("decimal(65,30)", None)).contains("38 digits"));

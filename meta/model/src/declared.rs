@@ -3,9 +3,11 @@
 
 use crate::{
     catalog::{Column, UniqueKey},
+    definer::Definer,
     id::ShardId,
     key::Key,
     placement::RangeUnit,
+    version::Since,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +26,9 @@ pub struct TableDefinition {
     pub auto_increment: Option<usize>,
     /// The SELECT of a view, as in [`crate::catalog::Table::view`].
     pub view: Option<String>,
+    /// A view's definer, as in [`crate::catalog::Table::definer`].
+    #[serde(default, with = "Since::<3>")]
+    pub definer: Option<Definer>,
 }
 
 /// How a new table is spread.

@@ -1,7 +1,7 @@
 //! What stored functions use. Servers keep their texts; statements that call one are planned by this. A
 //! [record](crate::record) has all functions of one name, by their databases.
 
-use crate::{catalog::Catalog, change::Change};
+use crate::{catalog::Catalog, change::Change, definer::Definer};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,10 @@ pub struct Uses {
     pub all_columns: bool,
     /// It may say something else on each server.
     pub is_volatile: bool,
+    /// None while it is being replaced, and if Shardline 0.2 or earlier created it. The invoker's
+    /// privileges apply then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub definer: Option<Definer>,
 }
 
 impl Uses {

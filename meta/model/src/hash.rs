@@ -10,6 +10,7 @@
 //! | text `_bin` | the bytes: UTF-8, or latin1 for latin1; no trailing spaces under PAD SPACE |
 //! | text `general_ci` | two big-endian bytes for each character's weight |
 //! | text `ascii_general_ci` | upper case |
+//! | text, any other collation | the server's weight string, without the weights of trailing spaces; on MariaDB its first level |
 //! | VARBINARY, BINARY | the bytes, BINARY at full length |
 //! | UUID | `8-4-4-4-12` digits in lower case |
 //! | DATE, DATETIME, TIME | `2026-01-31`, `2026-01-31 23:59:59.000`, `-01:02:03` with all digits of the fraction |
@@ -105,6 +106,7 @@ fn part_text(part: &KeyPart, key_type: &KeyType, text: &mut Vec<u8>) {
             KeyType::Uuid => uuid::print(bytes, text),
             _ => text.extend_from_slice(bytes),
         },
+        KeyPart::Collated(_, value) => text.extend_from_slice(&value.hashed),
         KeyPart::Temporal(value) => {
             let mut printed = String::new();
             temporal::print(key_type, *value, &mut printed);

@@ -1,14 +1,19 @@
 //! Shard keys: which column types can be keys, and the canonical form of a value, on
 //! which the proxy and the servers' SQL agree.
 
-use crate::{collation, temporal, uuid};
+use crate::{
+    collation,
+    server_collation::{CollatedText, ServerCollation},
+    temporal, uuid,
+    version::Requires,
+};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, fmt};
 
 /// The type of one shard-key column, as far as placement needs to know it.
 ///
 /// Shard-key columns are NOT NULL. Types that are not here cannot be shard keys
-/// (FLOAT, TIMESTAMP, ENUM, JSON, TEXT, collations without a proven canonical form).
+/// (FLOAT, TIMESTAMP, ENUM, JSON, TEXT).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyType {
     /// TINYINT to BIGINT, YEAR, BOOL.
@@ -27,7 +32,7 @@ pub enum KeyType {
         /// No negative values.
         unsigned: bool,
     },
-    /// CHAR and VARCHAR under an accepted collation.
+    /// CHAR and VARCHAR under a collation that this crate implements.
     Text {
         /// What the column can hold and how its bytes look.
         charset: KeyCharset,
@@ -59,6 +64,26 @@ pub enum KeyType {
     },
     /// MariaDB's UUID.
     Uuid,
+    /// CHAR and VARCHAR under any other collation.
+    Collated(Requires<3>, CollatedType),
+}
+
+/// A string column whose collation's weights come from the servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CollatedType {
+    /// The column's collation.
+    pub collation: ServerCollation,
+    /// Length in characters.
+    pub chars_max: u32,
+    /// CHAR: trailing spaces are not stored.
+    pub padded_char: bool,
+}
+
+impl CollatedType {
+    /// Whether trailing spaces are removed before a value is weighed.
+    pub fn trims(self) -> bool {
+        self.padded_char || self.collation.pads()
+    }
 }
 
 /// The longest DECIMAL that can be a key, in digits: what an `i128` holds.
@@ -84,8 +109,7 @@ pub enum KeyCharset {
     Utf8mb4,
 }
 
-/// The collations under which a text shard key is accepted: those whose equality and
-/// order this crate reproduces exactly.
+/// The collations whose equality and order this crate implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyCollation {
     /// `utf8mb4_bin`, `utf8mb3_bin`, `latin1_bin`, `ascii_bin`: code points (bytes for
@@ -166,6 +190,8 @@ pub enum KeyPart {
     Bytes(Vec<u8>),
     /// DATE, DATETIME, TIME: microseconds on the type's own axis ([`crate::temporal`]).
     Temporal(i64),
+    /// A value of [`KeyType::Collated`].
+    Collated(Requires<3>, Box<CollatedText>),
 }
 
 /// A whole shard key: one part for each key column, in declared order.
@@ -208,6 +234,9 @@ impl KeyType {
                 KeyType::Binary { bytes_max: max_a, fixed: a },
                 KeyType::Binary { bytes_max: max_b, fixed: b },
             ) => a == b && (!a || max_a == max_b),
+            (KeyType::Collated(_, a), KeyType::Collated(_, b)) => {
+                a.collation.weighs_like(b.collation)
+            }
             (
                 KeyType::Integer { .. }
                 | KeyType::Decimal { .. }
@@ -216,7 +245,8 @@ impl KeyType {
                 | KeyType::Date
                 | KeyType::DateTime { .. }
                 | KeyType::Time { .. }
-                | KeyType::Uuid,
+                | KeyType::Uuid
+                | KeyType::Collated(..),
                 _,
             ) => false,
         }
@@ -240,6 +270,12 @@ impl KeyType {
             (KeyType::Binary { bytes_max, .. }, KeyType::Binary { bytes_max: length, .. }) => {
                 *bytes_max = (*bytes_max).max(*length);
             }
+            (KeyType::Collated(_, own), KeyType::Collated(_, other)) => {
+                own.chars_max = own.chars_max.max(other.chars_max);
+                if other.collation.charset() == "utf8mb4" {
+                    own.collation = other.collation;
+                }
+            }
             _ => {}
         }
         wide
@@ -247,8 +283,27 @@ impl KeyType {
 
     /// Whether every value of a column stays as it is when the column gets the type `new`.
     pub fn fits_into(&self, new: &KeyType) -> bool {
-        let is_padded = |one: &KeyType| matches!(one, KeyType::Text { padded_char: true, .. });
+        let is_padded = |one: &KeyType| {
+            matches!(
+                one,
+                KeyType::Text { padded_char: true, .. }
+                    | KeyType::Collated(_, CollatedType { padded_char: true, .. })
+            )
+        };
         self.colocates_with(new) && new.covering(self) == *new && is_padded(self) == is_padded(new)
+    }
+
+    /// Whether it is CHAR or VARCHAR.
+    pub fn is_string(&self) -> bool {
+        matches!(self, KeyType::Text { .. } | KeyType::Collated(..))
+    }
+
+    /// Returns its collation if the weights come from the servers.
+    pub fn server_collation(&self) -> Option<ServerCollation> {
+        match self {
+            KeyType::Collated(_, column) => Some(column.collation),
+            _ => None,
+        }
     }
 
     /// Whether `part` is a value that a column of this type can hold, in canonical form.
@@ -272,6 +327,9 @@ impl KeyType {
                 KeyPart::Temporal(value),
             ) => temporal::is_canonical(self, *value),
             (KeyType::Uuid, KeyPart::Bytes(bytes)) => uuid::is_storable(bytes),
+            (KeyType::Collated(_, column), KeyPart::Collated(_, value)) => {
+                value.text.chars().count() <= column.chars_max as usize
+            }
             (
                 KeyType::Integer { .. }
                 | KeyType::Decimal { .. }
@@ -280,10 +338,17 @@ impl KeyType {
                 | KeyType::Date
                 | KeyType::DateTime { .. }
                 | KeyType::Time { .. }
-                | KeyType::Uuid,
+                | KeyType::Uuid
+                | KeyType::Collated(..),
                 _,
             ) => false,
         }
+    }
+}
+
+impl From<CollatedText> for KeyPart {
+    fn from(text: CollatedText) -> Self {
+        KeyPart::Collated(Requires, Box::new(text))
     }
 }
 
@@ -329,6 +394,10 @@ impl fmt::Display for KeyType {
             KeyType::DateTime { fsp } => write!(f, "DATETIME({fsp})"),
             KeyType::Time { fsp } => write!(f, "TIME({fsp})"),
             KeyType::Uuid => write!(f, "UUID"),
+            KeyType::Collated(_, CollatedType { collation, chars_max, padded_char }) => {
+                let name = if *padded_char { "CHAR" } else { "VARCHAR" };
+                write!(f, "{name}({chars_max}) COLLATE {}", collation.name())
+            }
         }
     }
 }

@@ -38,6 +38,15 @@ pub fn sql_of(
     }
 }
 
+/// Returns an SQL expression for the number of the shard that owns a row, or -1 if none does.
+/// `columns` are SQL already.
+pub fn owner_sql(placement: &Placement, types: &[KeyType], columns: &[String]) -> String {
+    let case = |shard: ShardId| {
+        format!(" WHEN {} THEN {}", sql_of(placement, types, columns, shard), shard.0)
+    };
+    format!("CASE{} ELSE -1 END", placement.shards().into_iter().map(case).collect::<String>())
+}
+
 /// An SQL condition that is true exactly for the rows of the units, and never NULL; `columns`
 /// and `types` are the table's key columns. In parentheses.
 pub fn units_sql(units: &Units, types: &[KeyType], columns: &[&str]) -> String {
@@ -92,6 +101,7 @@ pub fn literal_sql(part: &KeyPart, key_type: &KeyType) -> String {
             uuid::print(bytes, &mut text);
             format!("'{}'", String::from_utf8_lossy(&text))
         }
+        KeyPart::Collated(_, value) => format!("_utf8mb4 {}", hex(value.text.as_bytes())),
         KeyPart::Bytes(bytes) => hex(bytes),
         KeyPart::Temporal(value) => {
             let mut text = String::from("'");
@@ -151,6 +161,10 @@ fn text_expression(key_type: &KeyType, column: &str) -> String {
                 format!("WEIGHT_STRING(RTRIM({column}))")
             }
         },
+        KeyType::Collated(_, string) if string.trims() => {
+            string.collation.hash_sql(&format!("RTRIM({column})"))
+        }
+        KeyType::Collated(_, string) => string.collation.hash_sql(column),
         // As BINARY it is its bytes.
         KeyType::Uuid => format!("CONVERT({column} USING latin1)"),
         KeyType::Binary { .. }

@@ -81,8 +81,12 @@ impl Privileges {
     pub const SUPER: Self = Self(1 << 14);
     pub const CREATE_TEMPORARY_TABLES: Self = Self(1 << 15);
     pub const LOCK_TABLES: Self = Self(1 << 16);
+    pub const EXECUTE: Self = Self(1 << 17);
     pub const REPLICATION_CLIENT: Self = Self(1 << 19);
     pub const CREATE_VIEW: Self = Self(1 << 20);
+    pub const SHOW_VIEW: Self = Self(1 << 21);
+    pub const CREATE_ROUTINE: Self = Self(1 << 22);
+    pub const ALTER_ROUTINE: Self = Self(1 << 23);
     pub const CREATE_USER: Self = Self(1 << 24);
     pub const TRIGGER: Self = Self(1 << 26);
     pub const GRANT_OPTION: Self = Self(1 << 28);
@@ -355,6 +359,10 @@ mod tests {
             ("LOCK TABLES", Privileges::LOCK_TABLES),
             ("REPLICATION CLIENT", Privileges::REPLICATION_CLIENT),
             ("CREATE VIEW", Privileges::CREATE_VIEW),
+            ("EXECUTE", Privileges::EXECUTE),
+            ("SHOW VIEW", Privileges::SHOW_VIEW),
+            ("CREATE ROUTINE", Privileges::CREATE_ROUTINE),
+            ("ALTER ROUTINE", Privileges::ALTER_ROUTINE),
             ("CREATE USER", Privileges::CREATE_USER),
             ("TRIGGER", Privileges::TRIGGER),
             ("GRANT OPTION", Privileges::GRANT_OPTION),

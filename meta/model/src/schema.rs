@@ -3,7 +3,7 @@
 //! one over finds everything here, and on the shards how far each of them is.
 
 use crate::{
-    catalog::Catalog,
+    catalog::{Catalog, ColocationGroup, Column},
     change::Change,
     id::{Epoch, Incarnation, JobId, MoveId, ShardId, TableId},
 };
@@ -107,6 +107,15 @@ pub struct SchemaFill {
     pub delete: String,
     /// The name of the key that says that values are there twice.
     pub key: String,
+}
+
+/// The definitions of tables whose collations the catalog has recorded wrongly.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CollationCorrection {
+    /// Each table's columns.
+    pub tables: Vec<(TableId, Vec<Column>)>,
+    /// The colocation groups whose key types change.
+    pub groups: Vec<ColocationGroup>,
 }
 
 /// How it is told whether a shard has made a schema change.

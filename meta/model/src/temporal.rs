@@ -34,6 +34,7 @@ pub(crate) fn parse(key_type: &KeyType, text: &str) -> Option<i64> {
         KeyType::Integer { .. }
         | KeyType::Decimal { .. }
         | KeyType::Text { .. }
+        | KeyType::Collated(..)
         | KeyType::Binary { .. }
         | KeyType::Uuid => None,
     }
@@ -80,6 +81,7 @@ pub(crate) fn print(key_type: &KeyType, value: i64, text: &mut String) {
         KeyType::Integer { .. }
         | KeyType::Decimal { .. }
         | KeyType::Text { .. }
+        | KeyType::Collated(..)
         | KeyType::Binary { .. }
         | KeyType::Uuid => return,
     };

@@ -349,7 +349,7 @@ impl Catalog {
         }
     }
 
-    fn validate_table(&self, table: &Table) -> Result<(), ChangeError> {
+    pub(crate) fn validate_table(&self, table: &Table) -> Result<(), ChangeError> {
         definition(table)?;
         match &table.kind {
             TableKind::Broadcast => Ok(()),

@@ -245,6 +245,7 @@ pub(crate) async fn make_table(client: &MetaClient) -> TableId {
         unique_keys: Vec::new(),
         auto_increment: None,
         view: None,
+        definer: None,
     };
     let create = Change::CreateTable { table, sharding: TableSharding::Broadcast };
     client.propose(create).await.unwrap().table.unwrap()

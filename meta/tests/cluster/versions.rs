@@ -52,7 +52,8 @@ async fn an_old_proxy_blocks_finalization_and_is_refused_afterwards() {
     let Response::Unavailable { reason } = ask_as_released(address, &grant).await else {
         panic!("an old proxy got a lease");
     };
-    assert!(reason.contains("at version 2") && reason.contains("only version 1"), "{reason}");
+    let current = format!("at version {}", ClusterVersion::CURRENT);
+    assert!(reason.contains(&current) && reason.contains("only version 1"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,7 +87,7 @@ async fn a_node_that_is_down_blocks_finalization_and_an_empty_one_catches_up() {
         cluster.stop(follower).await;
     }
     let snapshot = std::fs::read(cluster.data_dir(follower).join("snapshot")).expect("a snapshot");
-    assert_eq!(snapshot[..8], *b"SLSNAP\0\x08");
+    assert_eq!(snapshot[..8], *b"SLSNAP\0\x09");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

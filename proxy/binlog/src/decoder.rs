@@ -168,9 +168,10 @@ impl Decoder {
                 Body::MariadbGtid(MariadbGtidEvent::decode(body, header.server_id)?)
             }
             EventKind::MariadbGtidList => Body::MariadbGtidList(mariadb::decode_list(body)?),
-            EventKind::BinlogCheckpoint | EventKind::GroupReplication | EventKind::Ignorable => {
-                Body::Nothing
-            }
+            EventKind::BinlogCheckpoint
+            | EventKind::StartEncryption
+            | EventKind::GroupReplication
+            | EventKind::Ignorable => Body::Nothing,
             EventKind::Refused(event, advice) => {
                 return Err(DecodeError::Unsupported { event, end: header.end, advice });
             }

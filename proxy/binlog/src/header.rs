@@ -45,7 +45,8 @@ pub struct EventHeader {
     pub server_id: u32,
     /// Bytes of the event with header and checksum.
     pub length: u32,
-    /// The position after the event in its file; 0 in events that are in no file.
+    /// The position after the event in its file. It is 0 in events that are in no file and, from
+    /// MariaDB 11.4, in those inside a transaction.
     pub end: u32,
     /// Flags.
     pub flags: EventFlags,
@@ -95,6 +96,8 @@ pub enum EventKind {
     MariadbGtid,
     MariadbGtidList,
     CompressedQuery,
+    /// The rest of the file is encrypted. A server decrypts the events that it sends.
+    StartEncryption,
     /// Known, without data, of no use here: made by group replication.
     GroupReplication,
     /// Marked by its type as ignorable.
@@ -117,8 +120,6 @@ pub struct RowsKind {
 const STATEMENT: &str = "it is logged as a statement: set binlog_format=ROW for all sessions";
 const XA: &str = "XA transactions are not followed: commit by other means";
 const PARTIAL: &str = "set binlog_row_value_options='' (no PARTIAL_JSON) for all sessions";
-const ENCRYPTED: &str =
-    "the file is encrypted: read it through the server, or turn encrypt_binlog off";
 const OLD: &str = "it is of a server older than this reader knows";
 
 impl EventKind {
@@ -164,7 +165,7 @@ impl EventKind {
             161 => Self::BinlogCheckpoint,
             162 => Self::MariadbGtid,
             163 => Self::MariadbGtidList,
-            164 => Self::Refused("START_ENCRYPTION", ENCRYPTED),
+            164 => Self::StartEncryption,
             165 => Self::CompressedQuery,
             166 => rows(Insert, false, true),
             167 => rows(Update, false, true),

@@ -3,7 +3,7 @@
 //! commands are queued and relayed by the session through [`BackendConnection::wire`].
 
 use super::{
-    BackendError, ConnClass,
+    BackendError, ConnClass, Login,
     cut::Cuttable,
     packet::Told,
     statements::{BackendStatement, Statements, Together},
@@ -74,7 +74,7 @@ pub struct BackendConnection {
     scratch: bool,
     pub(super) told: Told,
     /// Whose account it is logged in with.
-    incarnation: Option<Incarnation>,
+    login: Option<Login>,
     /// Where its server may be left.
     cuttable: Option<Cuttable>,
 }
@@ -107,7 +107,7 @@ impl BackendConnection {
             statements: Statements::new(statements_max),
             scratch: false,
             told: Told::default(),
-            incarnation: None,
+            login: None,
             cuttable: None,
         }
     }
@@ -130,11 +130,11 @@ impl BackendConnection {
     /// The incarnation whose account it is logged in with; None for the configured account. What
     /// an incarnation writes in a transaction over several shards it writes with its own.
     pub fn incarnation(&self) -> Option<Incarnation> {
-        self.incarnation
+        self.login.as_ref()?.incarnation
     }
 
-    pub(crate) fn set_incarnation(&mut self, incarnation: Option<Incarnation>) {
-        self.incarnation = incarnation;
+    pub(crate) fn set_login(&mut self, login: Login) {
+        self.login = Some(login);
     }
 
     pub(crate) fn set_cuttable(&mut self, cuttable: Cuttable) {
@@ -315,8 +315,11 @@ impl BackendConnection {
     /// # Errors
     /// When no command can do it: take another connection.
     pub fn queue_restore(&mut self, wanted: &SessionState) -> Result<(), BackendError> {
-        let restore = diff(&self.applied, wanted)
+        let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
+        if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
+            restore.change_role(role, &self.applied, wanted);
+        }
         if restore.is_empty() {
             // Equal now: next time the comparison is that of two pointers.
             self.applied = wanted.clone();

@@ -19,6 +19,8 @@ pub(crate) struct Login {
     pub(crate) account: Arc<BackendAccount>,
     /// Whose account it is; None is the configured account, which no fencing reaches.
     pub(crate) incarnation: Option<Incarnation>,
+    /// The role that gives a restricted account the configured account's privileges.
+    pub(crate) role: Option<Arc<str>>,
 }
 
 /// The answer to [`Logins::login`]; an error says why there is none now.

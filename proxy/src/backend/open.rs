@@ -73,7 +73,7 @@ impl ShardPool {
             let login = logins.login(self.home()).await.map_err(|reason| self.no_login(reason))?;
             match self.connect(class, &login.account).await {
                 Ok(mut connection) if logins.is_current(&login) => {
-                    connection.set_incarnation(login.incarnation);
+                    connection.set_login(login);
                     return Ok(connection);
                 }
                 Ok(connection) => connection.close(),

@@ -146,8 +146,8 @@ impl ShardPool {
     }
 }
 
-/// A primary's answer to [`read_only`].
-const WRITABLE: &[u8] = b"0";
+/// A primary's values of `read_only`, which is an enumeration from MariaDB 12.
+const WRITABLE: [&[u8]; 2] = [b"0", b"OFF"];
 
 /// Asks a server whether it is one that takes writes; why not, if not.
 pub(crate) async fn read_only(
@@ -156,7 +156,7 @@ pub(crate) async fn read_only(
     let limits = super::TextLimits::default();
     let answer = connection.query_rows(b"SELECT @@global.read_only", limits).await?;
     let first = answer.rows.first().and_then(|row| row.first()?.as_deref());
-    let writable = first == Some(WRITABLE);
+    let writable = first.is_some_and(|value| WRITABLE.contains(&value));
     Ok((!writable).then(|| "it is read-only: it is no primary now".to_owned()))
 }
 

@@ -1,5 +1,5 @@
-//! An incarnation's account on the servers, as SQL text. It has the privileges of the configured
-//! account, so that what a client may do is what it could do before; its password is random, lives
+//! An incarnation's account on the servers, as SQL text. Its privileges are in
+//! [`super::restricted`]. Its password is random, lives
 //! in memory, and is in no log. Pure but for the random bytes.
 //!
 //! The account has the host of the configured account that the server matched: the same clients'

@@ -32,6 +32,10 @@ const CHECKED_MAX: usize = 16_384;
 /// How long a check holds: what is done on a server behind the proxies' back has no epoch.
 const CHECK_AGE: Duration = Duration::from_secs(60);
 
+/// Engines that write their changes at once. The binlog has these outside the transaction.
+const NONTRANSACTIONAL: [&str; 7] =
+    ["MyISAM", "MEMORY", "Aria", "MRG_MyISAM", "CSV", "ARCHIVE", "BLACKHOLE"];
+
 /// Definitions of tables, by database and name.
 pub(super) type Definitions = BTreeMap<(String, String), TableDefinition>;
 
@@ -48,7 +52,16 @@ pub(crate) struct Checked {
 struct Known {
     epoch: Epoch,
     at: Instant,
-    children: Vec<LockSpace>,
+    undo: Undo,
+}
+
+/// What it takes to compensate the changes of a table.
+#[derive(Clone, Debug)]
+enum Undo {
+    /// These other spaces must be locked too.
+    Locking(Vec<LockSpace>),
+    /// Its engine has no transactions: its changes stay, as they do after ROLLBACK on one server.
+    Nontransactional,
 }
 
 /// Why a definition cannot be had.
@@ -123,23 +136,46 @@ impl Checked {
     ) -> Result<BTreeSet<LockSpace>, SqlError> {
         let mut all = BTreeSet::new();
         for name in tables {
-            let key = (shard, name.clone());
-            if let Some(known) = self.tables.lock().get(&key)
-                && known.epoch == catalog.planned
-                && known.at.elapsed() < CHECK_AGE
-            {
-                all.extend(&known.children);
-                continue;
+            if let Undo::Locking(children) = self.undo(control, catalog, shard, name).await? {
+                all.extend(children);
             }
-            let children = check(control, catalog, shard, &name.database, &name.table).await?;
-            all.extend(&children);
-            let mut tables = self.tables.lock();
-            if tables.len() >= CHECKED_MAX {
-                tables.clear();
-            }
-            tables.insert(key, Known { epoch: catalog.planned, at: Instant::now(), children });
         }
         Ok(all)
+    }
+
+    /// Whether a table is known to have an engine without transactions.
+    pub(crate) async fn is_nontransactional(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        shard: ShardId,
+        name: &Arc<TableName>,
+    ) -> bool {
+        matches!(self.undo(control, catalog, shard, name).await, Ok(Undo::Nontransactional))
+    }
+
+    async fn undo(
+        &self,
+        control: &Control,
+        catalog: &Catalog,
+        shard: ShardId,
+        name: &Arc<TableName>,
+    ) -> Result<Undo, SqlError> {
+        let key = (shard, name.clone());
+        if let Some(known) = self.tables.lock().get(&key)
+            && known.epoch == catalog.planned
+            && known.at.elapsed() < CHECK_AGE
+        {
+            return Ok(known.undo.clone());
+        }
+        let undo = check(control, catalog, shard, &name.database, &name.table).await?;
+        let mut tables = self.tables.lock();
+        if tables.len() >= CHECKED_MAX {
+            tables.clear();
+        }
+        tables
+            .insert(key, Known { epoch: catalog.planned, at: Instant::now(), undo: undo.clone() });
+        Ok(undo)
     }
 }
 
@@ -149,7 +185,7 @@ async fn check(
     shard: ShardId,
     database: &str,
     table: &str,
-) -> Result<Vec<LockSpace>, SqlError> {
+) -> Result<Undo, SqlError> {
     let lost = |error: ControlError| {
         SqlError::shard_unreachable(&shard_name(catalog, shard), &error.to_string())
     };
@@ -158,6 +194,9 @@ async fn check(
         Err(DefinitionError::Control(error)) => return Err(lost(error)),
         Err(DefinitionError::Undo(error)) => return Err(refusal(&error)),
     };
+    if NONTRANSACTIONAL.iter().any(|engine| engine.eq_ignore_ascii_case(&found.engine)) {
+        return Ok(Undo::Nontransactional);
+    }
     found.check().map_err(|error| refusal(&error))?;
     let own = space_of(catalog, database, table);
     let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
@@ -183,7 +222,7 @@ async fn check(
             ));
         }
     }
-    Ok(spaces)
+    Ok(Undo::Locking(spaces))
 }
 
 fn children_of(database: &str, table: &str) -> String {

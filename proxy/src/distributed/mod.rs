@@ -6,6 +6,8 @@ pub(crate) mod lock_waits;
 
 mod account;
 mod ready;
+pub use ready::unsupported_server;
+mod restricted;
 pub mod setup;
 pub(crate) mod steps;
 
@@ -177,6 +179,20 @@ impl Distributed {
     ) -> Result<BTreeSet<LockSpace>, SqlError> {
         let checked = &self.recovery.settler.checked;
         checked.undoable(&self.control, catalog, shard, tables).await
+    }
+
+    /// Whether a table is known to have an engine without transactions.
+    pub(crate) async fn is_nontransactional(
+        &self,
+        catalog: &Catalog,
+        shard: ShardId,
+        table: &Arc<TableName>,
+    ) -> bool {
+        self.recovery
+            .settler
+            .checked
+            .is_nontransactional(&self.control, catalog, shard, table)
+            .await
     }
 
     /// Takes over a commit whose coordinator has given up waiting; `thread` is the backend

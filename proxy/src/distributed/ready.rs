@@ -7,6 +7,7 @@ use std::collections::HashMap;
 /// What is asked of a server. Unknown variables are simply not in the answer.
 pub(crate) const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('version', \
      'tx_isolation', 'transaction_isolation', 'log_bin', 'binlog_format', 'binlog_row_image', 'binlog_row_value_options', 'init_connect', \
+     'binlog_storage_engine', \
      'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_wait_point', \
      'rpl_semi_sync_master_timeout', 'rpl_semi_sync_master_wait_no_slave', \
      'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_point', \
@@ -35,8 +36,8 @@ pub(crate) struct Answers {
 pub(crate) fn obstacle(answers: &Answers) -> Option<String> {
     let value = |name: &str| answers.variables.get(name).map(String::as_str);
     let version = value("version").unwrap_or_default();
-    if let Some(old) = too_old(version) {
-        return Some(old);
+    if let Some(reason) = unsupported_server(version, value("binlog_storage_engine")) {
+        return Some(reason);
     }
     if value("log_bin").is_none_or(|found| !is_on(found)) {
         return Some("its binlog is off: start the server with log_bin".into());
@@ -72,6 +73,17 @@ pub(crate) fn obstacle(answers: &Answers) -> Option<String> {
 
 fn is_on(value: &str) -> bool {
     value.eq_ignore_ascii_case("ON") || value == "1"
+}
+
+/// Why Shardline cannot run on a server, from its `version` and `binlog_storage_engine` variables.
+pub fn unsupported_server(version: &str, binlog_storage_engine: Option<&str>) -> Option<String> {
+    let engine = binlog_storage_engine.filter(|engine| !engine.is_empty());
+    too_old(version).or(engine.map(|engine| {
+        format!(
+            "binlog_storage_engine is {engine}: that binary log has no file positions and no \
+             semisynchronous replication; start the server without this option"
+        )
+    }))
 }
 
 fn too_old(version: &str) -> Option<String> {
@@ -157,6 +169,7 @@ mod tests {
             ("binlog_row_value_options", "PARTIAL_JSON"),
             ("init_connect", "SET sql_log_bin = 0"),
             ("tx_isolation", "SERIALIZABLE"),
+            ("binlog_storage_engine", "innodb"),
         ] {
             check(&answers(&[(name, value)]), Some(name));
         }

@@ -221,17 +221,18 @@ impl Setup {
         let mut connection = self.control.new_connection(shard).await?;
         let steps = Steps { connection: &mut connection, mine };
         let prepared = match steps.run().await {
-            Ok(obstacle) => {
+            Ok((role, obstacle)) => {
                 let account = BackendAccount {
                     user: account_name(mine.incarnation),
                     password: mine.password.clone(),
                 };
                 let incarnation = Some(mine.incarnation);
-                let login = Login { account: Arc::new(account), incarnation };
+                let login =
+                    Login { account: Arc::new(account), incarnation, role: role.map(Arc::from) };
                 Prepared { login, obstacle: obstacle.map(Arc::from) }
             }
             Err(StepError::Refused(reason)) => {
-                let login = Login { account: self.pools.account(), incarnation: None };
+                let login = Login { account: self.pools.account(), incarnation: None, role: None };
                 Prepared { login, obstacle: Some(reason.into()) }
             }
             Err(StepError::Ended(error)) => return Err(error),

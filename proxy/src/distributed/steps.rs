@@ -4,6 +4,7 @@
 use super::{
     account::{self, Account, account_name, grant_for, missing_privileges, string},
     control::{ControlConnection, ControlError, PATIENCE},
+    restricted::{self, Restriction},
     setup::{Mine, SetupError},
 };
 use crate::{
@@ -51,32 +52,34 @@ pub(super) struct Steps<'a> {
 }
 
 impl Steps<'_> {
-    /// Everything, in order; what keeps the shard from transactions nevertheless.
-    pub(super) async fn run(mut self) -> Result<Option<String>, StepError> {
+    /// Runs all steps. Returns the account's privileged role, if it is restricted, and what keeps
+    /// the shard from distributed transactions, if anything does.
+    pub(super) async fn run(mut self) -> Result<(Option<String>, Option<String>), StepError> {
         let version = make_tables(self.connection).await;
         let version =
             version.map_err(|error| self.refusal("make its tables in _shardline", error))?;
-        let missing = self.make_account().await?;
+        let (role, missing) = self.make_account().await?;
         self.register().await?;
-        if version > SCHEMA_VERSION {
-            return Ok(Some(format!(
+        let obstacle = if version > SCHEMA_VERSION {
+            Some(format!(
                 "its tables in _shardline are of version {version}, made by a newer Shardline, and \
                  this proxy knows version {SCHEMA_VERSION}: upgrade this proxy"
-            )));
-        }
-        if missing.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(format!(
-            "the configured account lacks {} there, without which a proxy that has died cannot be \
-             fenced and its transactions not undone: grant it",
-            missing.join(", ")
-        )))
+            ))
+        } else {
+            (!missing.is_empty()).then(|| {
+                format!(
+                    "the configured account lacks {} there, without which a proxy that has died \
+                     cannot be fenced and its transactions not undone: grant it",
+                    missing.join(", ")
+                )
+            })
+        };
+        Ok((role, obstacle))
     }
 
-    /// The account, with the privileges of the configured one; which of those that fencing takes
-    /// are missing there.
-    async fn make_account(&mut self) -> Result<Vec<&'static str>, StepError> {
+    /// Creates the account. Returns its privileged role, and the privileges that fencing needs and
+    /// the configured account lacks.
+    async fn make_account(&mut self) -> Result<(Option<String>, Vec<&'static str>), StepError> {
         let incarnation = self.mine.incarnation;
         let what = format!("make the account {}", account_name(incarnation));
         let current = self.ask("SELECT CURRENT_USER()", &what).await?;
@@ -86,7 +89,8 @@ impl Steps<'_> {
         })?;
         let login = self.ask("SHOW CREATE USER CURRENT_USER()", &what).await?;
         let login = account::Login::parse(&first(login).unwrap_or_default());
-        let grants = self.own_grants(&what).await?;
+        let mut grants = self.own_grants(&what).await?;
+        grants.retain(|grant| !grant.contains(restricted::ROLE_PREFIX));
         let account = Account::of(incarnation, &current.host);
         let create = login.sql("CREATE", &account, &self.mine.password);
         match on_accounts(self.connection, &create).await {
@@ -98,8 +102,14 @@ impl Steps<'_> {
             }
             Err(error) => return Err(self.refusal(&what, error)),
         }
-        let given = grants.iter().filter_map(|grant| grant_for(grant, &current, &account));
-        for sql in given.chain(login.default_roles(&account)) {
+        let (role, given) = match self.restrict(&grants, &current, &account).await? {
+            Some((role, given)) => (Some(role), given),
+            None => {
+                let given = grants.iter().filter_map(|grant| grant_for(grant, &current, &account));
+                (None, given.chain(login.default_roles(&account)).collect())
+            }
+        };
+        for sql in given {
             if let Err(error) = on_accounts(self.connection, &sql).await {
                 let error = self.refusal(&format!("{what} with its privileges"), error);
                 // Sessions must not log in with less than they had. A failure here is no
@@ -111,7 +121,42 @@ impl Steps<'_> {
         }
         let found = accounts(self.connection, incarnation).await;
         found.map_err(|error| self.refusal("read mysql.user, to find accounts", error))?;
-        Ok(missing_privileges(&grants, &current))
+        Ok((role, missing_privileges(&grants, &current)))
+    }
+
+    /// Creates the privileged role and grants it to `account`. Returns its name and the account's
+    /// own grants, or None if the account cannot be restricted on this server.
+    async fn restrict(
+        &mut self,
+        grants: &[String],
+        configured: &Account,
+        account: &Account,
+    ) -> Result<Option<(String, Vec<String>)>, StepError> {
+        let what = "create a role";
+        let partial = self.ask("SHOW GLOBAL VARIABLES LIKE 'partial_revokes'", what).await?;
+        let has_partial_revokes = texts(partial).concat().contains(&Some("ON".to_owned()));
+        let plan = restricted::plan(grants, configured, account, has_partial_revokes);
+        let Some(Restriction { role, role_sql, account_sql }) = plan else {
+            tracing::warn!(
+                "the backend account has its privileges through roles, so sessions' connections keep all of them"
+            );
+            return Ok(None);
+        };
+        for sql in &role_sql {
+            match on_accounts(self.connection, sql).await.map_err(|error| self.refusal(what, error))
+            {
+                Ok(_) => {}
+                Err(StepError::Refused(reason)) => {
+                    tracing::warn!(
+                        reason,
+                        "sessions' connections keep all privileges of the backend account"
+                    );
+                    return Ok(None);
+                }
+                Err(ended) => return Err(ended),
+            }
+        }
+        Ok(Some((role, account_sql)))
     }
 
     /// What is granted to the configured account itself. MySQL adds what its active roles may

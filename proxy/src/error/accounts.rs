@@ -30,6 +30,21 @@ impl SqlError {
         Self::of_accounts(1370, b"42000", "access_denied", text)
     }
 
+    /// The definer of a view or routine is not an account of the cluster.
+    pub fn no_such_definer(user: &str) -> Self {
+        let text = format!("The user specified as a definer ('{user}'@'%') does not exist");
+        Self::of_accounts(1449, b"HY000", "access_denied", text)
+    }
+
+    /// A view's definer or invoker lacks a privilege on what the view uses.
+    pub fn view_invalid(database: &str, view: &str) -> Self {
+        let text = format!(
+            "View '{database}.{view}' references invalid table(s) or column(s) or function(s) or \
+             definer/invoker of view lack rights to use them"
+        );
+        Self::of_accounts(1356, b"HY000", "access_denied", text)
+    }
+
     /// A right on a database is missing.
     pub fn denied_on_database(user: &str, database: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'%' to database '{database}'");

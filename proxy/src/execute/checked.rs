@@ -88,9 +88,20 @@ impl Session {
                 forwarded.warnings = warnings;
                 return self.commit_checked(connection, &run, forwarded).await;
             }
-            roll_back(&mut connection).await;
+            let rolled_back = connection.query_ok(sql::ROLLBACK.as_bytes()).await;
+            // The warning says that a nontransactional table keeps its change.
+            let is_kept =
+                rolled_back.inspect_err(|_| connection.poison()).is_ok_and(|ok| ok.warnings > 0);
+            if is_kept && run.traits.opens_no_snapshot {
+                // It uses one table, and compensation never touches that one.
+                forwarded.warnings = warnings;
+                return self.answered(connection, &run, forwarded).await;
+            }
             drop(connection);
-            let again = forwarded.end.kind == EndKind::Ok && Instant::now() < until;
+            if is_kept {
+                self.warn_of_incomplete_rollback();
+            }
+            let again = !is_kept && forwarded.end.kind == EndKind::Ok && Instant::now() < until;
             if !again {
                 return Err(SqlError::locked_by_transaction(&name).into());
             }

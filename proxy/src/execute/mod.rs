@@ -11,5 +11,6 @@ pub(crate) mod relay;
 pub(crate) mod scatter;
 pub(crate) mod single;
 pub(crate) mod snapshots;
+pub(crate) mod stream;
 mod strict;
 pub(crate) mod write;

@@ -418,6 +418,7 @@ impl Session {
             (self.transaction.is_read_only(), Status::IN_TRANS_READONLY),
             (position == Position::MoreFollow, Status::MORE_RESULTS),
             (self.mode.no_backslash_escapes, Status::NO_BACKSLASH_ESCAPES),
+            (self.mode.ansi_quotes && self.mode.is_mariadb(), Status::ANSI_QUOTES),
         ];
         for (set, flag) in flags {
             if set {

@@ -5,10 +5,15 @@
 //! transaction anywhere has used them, and since new statements wait none will. Then the locks go, and the shards change.
 
 use super::{
-    Ended, fill,
+    Ended, compare, fill, relocate,
     shards::{self, Locks, ShardFailure, Way},
 };
-use crate::{backend::TextResult, error::SqlError, fault::point, session::shared::Shared};
+use crate::{
+    backend::TextResult,
+    error::{SqlError, number},
+    fault::point,
+    session::shared::Shared,
+};
 use shardline_base::{Backoff, BackoffConfig};
 use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind};
 use shardline_model::{
@@ -221,7 +226,8 @@ impl Drive {
         let makes = change.work.changes.iter().find_map(made)?;
         let replaces =
             change.work.changes.iter().any(|one| matches!(one, Change::DropTable { .. }));
-        if change.objects.len() != 1 || replaces {
+        let registers = change.work.told == SchemaTold::Again(vec![number::TABLE_EXISTS]);
+        if change.objects.len() != 1 || replaces || registers {
             return None;
         }
         let absent = shards::absent(&change.objects);
@@ -304,6 +310,12 @@ impl Drive {
                 let done = shards::run_own(&self.shared, *shard, &change.work, sql).await;
                 done.map_err(|failure| (*shard, failure))?;
             }
+        }
+        if let [correction @ Change::CorrectCollations(..)] = change.work.changes.as_slice() {
+            let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
+            // No shard has changed unless rows have begun to move, and then nothing is refused.
+            self.done.clear();
+            return relocate::run(&self.shared, correction, again).await;
         }
         let Some(rows) = &change.work.fill else { return Ok(()) };
         // The schemas are the same by now, and it may take long.
@@ -478,20 +490,8 @@ impl Drive {
     async fn end(&mut self, change: &SchemaChange, end: SchemaEnd) -> Next {
         let mut also = Vec::new();
         if end == SchemaEnd::Done {
-            for name in shards::databases(change) {
-                let shard = self.shared.meta.catalog().shards.keys().next().copied();
-                let Some(shard) = shard else { continue };
-                match shards::collation(&self.shared.distributed.control, shard, name).await {
-                    Ok(Some(collation)) => {
-                        also.push(Change::AlterDatabase { name: name.to_owned(), collation });
-                    }
-                    // It was dropped.
-                    Ok(None) => {}
-                    Err(_) => return Next::Pause,
-                }
-            }
-            match shards::behind_rows(&self.shared, change).await {
-                Ok(restarts) => also.extend(restarts),
+            match compare::corrections(&self.shared, change).await {
+                Ok(corrections) => also = corrections,
                 Err(_) => return Next::Pause,
             }
         }

@@ -6,7 +6,9 @@ mod settings;
 
 mod shards;
 
+mod compare;
 mod fill;
+mod relocate;
 
 mod drive;
 pub(crate) mod takeover;

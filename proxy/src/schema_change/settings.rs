@@ -35,6 +35,8 @@ pub(super) fn state_for_undo(settings: &SchemaSettings) -> SessionState {
 
 fn with_names(settings: &SchemaSettings, names: Names) -> SessionState {
     let mut state = SessionState::new(names, settings.database.as_deref());
+    // The statement has passed a dry run under the client's own backend privileges.
+    state.set_privileged(true);
     for (name, value) in &settings.variables {
         let _ = state.set_variable(name, SqlLiteral::recorded(value));
     }
@@ -51,6 +53,7 @@ mod tests {
         let mode = SqlLiteral::text(b"ANSI_QUOTES", None).unwrap();
         before.set_variable("sql_mode", mode).unwrap();
         before.set_variable("foreign_key_checks", SqlLiteral::integer(0)).unwrap();
+        before.set_privileged(true);
         assert_eq!(state(&of_state(&before)), before);
     }
 }

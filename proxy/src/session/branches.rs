@@ -4,13 +4,14 @@
 use super::{
     Session,
     client::ClientLost,
+    diagnostics::Level,
     failure::{BackendFailure, Failure, server_error},
     shared::shard_name,
     transaction::{Access, Answer, Finish, Next, Verb},
 };
 use crate::{
     backend::{BackendConnection, BackendError, Pass, PooledConnection, Rank, Wanted},
-    error::SqlError,
+    error::{SqlError, number},
     execute::{
         relay::{Interruption, interruption},
         single::spawn_kill,
@@ -333,6 +334,9 @@ impl Session {
         for mut connection in sent {
             let shard = connection.shard();
             match read_ok(&mut connection).await {
+                Ok(Ok(ok)) if finish.verb == Verb::Rollback && ok.warnings > 0 => {
+                    self.warn_of_incomplete_rollback()
+                }
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => {
                     connection.poison();
@@ -344,6 +348,14 @@ impl Session {
             }
         }
         outcome
+    }
+
+    /// A statement with this warning is never retried, since it would be applied twice.
+    pub(crate) fn warn_of_incomplete_rollback(&mut self) {
+        if !self.diagnostics.has(number::INCOMPLETE_ROLLBACK) {
+            let text = "Some non-transactional changed tables couldn't be rolled back";
+            self.diagnostics.push(Level::Warning, number::INCOMPLETE_ROLLBACK, text);
+        }
     }
 
     /// A branch that breaks at the end of its transaction matters only when it was

@@ -1,6 +1,7 @@
 //! The character set that a client writes in.
 
 use super::{Session, failure::Failure};
+use crate::state::SqlLiteral;
 use crate::{
     error::SqlError,
     state::Names,
@@ -12,6 +13,7 @@ use shardline_router::{
     naming,
     router::check_charset,
 };
+use shardline_wire::Capabilities;
 use shardline_wire::{
     command::Command,
     statement::{Parameter, ParameterType},
@@ -29,6 +31,20 @@ impl Session {
         self.state.set_names(names);
         self.client_characters();
         Ok(())
+    }
+
+    /// Applies what the client's handshake asks for: its collation, and CLIENT_IGNORE_SPACE.
+    ///
+    /// # Errors
+    /// Statements in its character set cannot be read.
+    pub(super) fn take_handshake(&mut self, collation: u16) -> Result<(), SqlError> {
+        if self.client.capabilities.contains(Capabilities::IGNORE_SPACE) {
+            let mode = "CONCAT_WS(',',NULLIF(@@global.sql_mode,''),'IGNORE_SPACE')";
+            let set = self.state.set_variable("sql_mode", SqlLiteral::recorded(mode));
+            set.map_err(|error| SqlError::internal(error.to_string()))?;
+            self.mode.ignore_space = true;
+        }
+        self.take_names(Names::of_login(collation, self.mode))
     }
 
     /// After `character_set_client` was set. What is brought to UTF-8 here is that for the servers.

@@ -89,6 +89,7 @@ impl Session {
                 self.registration.begin("Init DB", name, now);
                 self.diagnostics.clear();
                 self.use_database(&String::from_utf8_lossy(name))?;
+                self.track_database();
                 self.answer_ok()
             }
             Command::Ping => {
@@ -142,7 +143,9 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let (warnings, info) = (self.diagnostics.count(), Bytes::from_static(text.as_bytes()));
-        let ok = OkPacket { warnings, info, ..OkPacket::with_status(self.status(position)) };
+        let session = std::mem::take(&mut self.tracked);
+        let ok =
+            OkPacket { warnings, info, session, ..OkPacket::with_status(self.status(position)) };
         self.client.queue_ok(&ok);
         Ok(())
     }
@@ -227,9 +230,8 @@ impl Session {
         self.values.user = format!("{}@{}", self.user, self.host);
         self.values.current_user = format!("{}@%", self.user);
         self.registration.set_user(&self.user);
-        let mariadb = self.shared.wire.server_version.contains("MariaDB");
         self.state = SessionState::new(Names::utf8mb4(), None);
-        self.take_names(Names::of_collation(login.charset, mariadb))?;
+        self.take_names(Names::of_login(login.charset, self.mode))?;
         self.registration.set_database(None);
         if let Some(database) = login.database.as_deref().filter(|name| !name.is_empty()) {
             self.use_database(database)?;

@@ -14,7 +14,7 @@ use crate::{
         holders::Waited,
         setup::Readiness,
     },
-    error::SqlError,
+    error::{SqlError, number},
     txn::{
         commit::Holders,
         coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
@@ -63,6 +63,9 @@ impl Session {
                 let is_reader = finish.readers.contains(&shard);
                 if !self.is_free(shard, &check).await || is_reader && !self.end_reader(shard).await
                 {
+                    if Box::pin(self.wrote_no_transactional_table(finish, written)).await {
+                        break;
+                    }
                     self.roll_back(finish).await;
                     return Err(SqlError::stands_on_undecided(&self.shard_name(shard)).into());
                 }
@@ -130,6 +133,11 @@ impl Session {
         finish: Finish,
         mut written: Written,
     ) -> Result<(), Failure> {
+        if self.wrote_no_transactional_table(&finish, &written).await {
+            let text = "The shards were changed one by one: the storage engine has no transactions";
+            self.tell_note(number::NOT_ATOMIC, text);
+            return self.finish_plainly(&finish).await;
+        }
         let admitted = self.admit_everywhere(&finish.writers, &mut written).await;
         let (anchor, catalog) = match admitted {
             Ok(admitted) => admitted,
@@ -177,6 +185,22 @@ impl Session {
             }
             Outcome::Unknown => Err(SqlError::outcome_unknown(&xid.to_string()).into()),
         }
+    }
+
+    /// Whether every change is permanent already, so that refusing the commit would undo nothing.
+    async fn wrote_no_transactional_table(&self, finish: &Finish, written: &Written) -> bool {
+        let (catalog, mut any) = (self.catalog(), false);
+        // The anchor is mostly the first, and its tables are not looked at otherwise.
+        for shard in finish.writers.iter().rev() {
+            let Some(tables) = written.tables(*shard) else { return false };
+            for table in tables {
+                if !self.shared.distributed.is_nontransactional(&catalog, *shard, table).await {
+                    return false;
+                }
+                any = true;
+            }
+        }
+        any
     }
 
     /// Whether a transaction may be committed on these shards, and which of them decides.

@@ -49,6 +49,19 @@ async fn number(
     Ok(value.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()))
 }
 
+/// Whether the text for a shard may call LAST_INSERT_ID(expr).
+pub(crate) fn sets_insert_id(sql: &[u8]) -> bool {
+    let name = &SETS_INSERT_ID[..SETS_INSERT_ID.len() - 1];
+    sql.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name))
+}
+
+/// Returns LAST_INSERT_ID() of a connection.
+pub(crate) async fn read_insert_id(
+    connection: &mut BackendConnection,
+) -> Result<Option<u64>, BackendError> {
+    number(connection, b"SELECT LAST_INSERT_ID() LIMIT 1").await
+}
+
 impl Session {
     /// Keeps what FOUND_ROWS() says on a connection.
     pub(crate) async fn read_found_rows(
@@ -81,7 +94,7 @@ impl Session {
             }
         } else if has(SETS_INSERT_ID)
             && has_rows
-            && let Some(id) = number(connection, b"SELECT LAST_INSERT_ID()").await?
+            && let Some(id) = read_insert_id(connection).await?
         {
             self.values.last_insert_id = id;
         }

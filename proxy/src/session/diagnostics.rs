@@ -127,6 +127,18 @@ impl Diagnostics {
         (clip(self.count), clip(errors))
     }
 
+    /// Whether the statement has raised a condition with this number.
+    pub(crate) fn has(&self, code: u16) -> bool {
+        self.own().any(|one| one.code == code)
+    }
+
+    /// Removes the conditions with this number.
+    pub(crate) fn remove(&mut self, code: u16) {
+        let before = self.conditions.len();
+        self.conditions.retain(|one| one.code != code);
+        self.count = self.count.saturating_sub(before - self.conditions.len());
+    }
+
     /// Adds one.
     pub(crate) fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
         self.count_only(1);

@@ -2,6 +2,7 @@
 //! the catalog of that moment, so that nothing else waits for the client, and run on every shard that has lines of it.
 //! All of them are one transaction: the client's, or one of their own.
 
+mod owners;
 mod rows;
 
 use super::{
@@ -24,7 +25,7 @@ use crate::{
 use bytes::{BufMut, Bytes};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
-    load::{LineId, Lines, Load, LoadRows, Unplaced},
+    load::{LineId, LineOwner, Lines, Load, LoadRows, Unplaced},
     plan::{Affected, Plan, Write},
 };
 use shardline_wire::{OkPacket, capability::Capabilities, response::LOCAL_INFILE};
@@ -50,8 +51,8 @@ struct Loading<'a> {
     /// Numbers of the table's sequence that are not used yet.
     ids: Range<u64>,
     first_id: Option<u64>,
-    /// Whether it is in UTF-8, once somebody had to know.
-    is_utf8: Option<bool>,
+    /// The database's character set, once it was needed.
+    charset: Option<String>,
     steps: Steps,
     affected: u64,
     info: Bytes,
@@ -101,7 +102,7 @@ impl Session {
             ended: false,
             ids: 0..0,
             first_id: None,
-            is_utf8: None,
+            charset: None,
             steps: Steps::new(own),
             affected: 0,
             info: Bytes::from_static(NO_LINES),
@@ -236,17 +237,17 @@ impl Session {
         write: &Write,
         catalog: &Catalog,
     ) -> Result<Portions, Failure> {
-        let is_utf8 = match loading.is_utf8 {
-            Some(known) => known,
-            None if load.asks_for_charset() => self.file_is_utf8(catalog).await?,
-            None => true,
-        };
-        loading.is_utf8 = Some(is_utf8);
+        if loading.charset.is_none() && load.asks_for_charset() {
+            loading.charset = Some(self.file_charset().await?);
+        }
+        let charset = loading.charset.clone().unwrap_or_default();
+        // From the first line that a server must place, lines wait here to keep their order.
+        let mut waiting: Vec<(LineOwner, u64, Vec<u8>)> = Vec::new();
         let mut apart: BTreeMap<Option<ShardId>, Gathered> = BTreeMap::new();
         let mut high = None;
         while let Some(line) = loading.lines.next_line() {
             let placed = loop {
-                match load.place(&line, &mut loading.ids, is_utf8) {
+                match load.place(&line, &mut loading.ids, &charset) {
                     Ok(placed) => break placed,
                     Err(Unplaced::NeedsId(table)) => {
                         loading.ids = self.shared.sequences.take(table, IDS_AT_ONCE).await?;
@@ -261,9 +262,26 @@ impl Session {
                 LineId::Generated(id) => loading.first_id = loading.first_id.or(Some(id)),
                 LineId::Explicit(id) => high = high.max(Some(id)),
             }
-            let gathered = apart.entry(placed.shard).or_default();
-            load.write(&line, placed, &mut gathered.text);
+            let shard = match placed.owner {
+                LineOwner::All => None,
+                LineOwner::Shard(shard) if waiting.is_empty() => Some(shard),
+                owner => {
+                    let mut text = Vec::new();
+                    load.write(&line, placed.id, &mut text);
+                    waiting.push((owner, line.number, text));
+                    continue;
+                }
+            };
+            let gathered = apart.entry(shard).or_default();
+            load.write(&line, placed.id, &mut gathered.text);
             gathered.numbers.push(line.number);
+        }
+        let owners: Vec<&LineOwner> = waiting.iter().map(|(owner, ..)| owner).collect();
+        let shards = self.line_owners(load, &owners, catalog).await?;
+        for (shard, (_, number, text)) in shards.into_iter().zip(waiting) {
+            let gathered = apart.entry(Some(shard)).or_default();
+            gathered.text.extend(text);
+            gathered.numbers.push(number);
         }
         if let (Some(high), Some(table)) = (high, load.sequence()) {
             self.advance(table, high).await?;
@@ -281,17 +299,6 @@ impl Session {
         let lines = loading.lines.taken();
         self.registration.set_state(format!("loading lines: {lines} so far"));
         Ok(portions)
-    }
-
-    /// Whether servers take files to be in UTF-8 when nobody says what they are.
-    async fn file_is_utf8(&mut self, catalog: &Catalog) -> Result<bool, Failure> {
-        let Some(shard) = self.any_shards(catalog).first().copied() else {
-            return Err(SqlError::no_shards().into());
-        };
-        let rows = self.ask_branch(shard, b"SELECT @@character_set_database").await?;
-        let charset = rows.first().and_then(|row| row.first()).cloned().flatten();
-        Ok(charset
-            .is_some_and(|name| shardline_router::load::is_utf8(&String::from_utf8_lossy(&name))))
     }
 
     fn answer_load(&mut self, loading: Loading<'_>) {

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{backend::TextResult, error::SqlError};
 use shardline_model::id::ShardId;
-use shardline_router::plan::TableName;
+use shardline_router::{lexer::Lexer, plan::TableName};
 use shardline_wire::column::ColumnDefinition;
 
 /// The columns of an answer, but for CHECKSUM.
@@ -23,11 +23,26 @@ impl Session {
     /// Every shard does it. What a shard says that the first one did not is shown with its name.
     pub(super) async fn maintain_tables(
         &mut self,
+        tables: &[TableName],
         sql: &[u8],
         protocol: Protocol,
         position: Position,
     ) -> Result<(), Failure> {
         self.commit_implicitly().await?;
+        if Lexer::tokenize(sql, self.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
+            let mut repaired = Table::of_text(&COLUMNS);
+            for name in tables {
+                if !self.temporary.has(name) && Box::pin(self.repair_collations(name)).await? {
+                    let table = format!("{}.{}", name.database, name.table);
+                    let row =
+                        [&table, "repair", "status", "OK: the catalog has the table's collations"];
+                    repaired.rows.push(row.map(|text| Some(text.as_bytes().to_vec())).into());
+                }
+            }
+            if repaired.rows.len() == tables.len() {
+                return self.answer_table(&repaired, protocol, position);
+            }
+        }
         let mut answers = Vec::new();
         for (shard, name) in self.asked_shards() {
             answers.push((name, self.ask_shard_bytes(shard, sql).await?));

@@ -12,15 +12,17 @@ mod characters;
 pub(crate) mod client;
 mod commands;
 mod commit;
-mod computed;
+pub(crate) mod computed;
 mod cursor;
 pub(crate) mod ddl;
+pub(crate) mod definers;
 pub(crate) mod diagnostics;
 mod explain;
 pub(crate) mod failure;
 mod held;
 mod idle;
 mod indexed;
+mod large;
 mod load;
 mod locked;
 mod login;
@@ -62,6 +64,7 @@ pub(crate) mod statement;
 mod system_tables;
 mod table_status;
 mod temporary;
+mod tracking;
 pub mod transaction;
 pub(crate) mod transactions;
 pub(crate) mod trigger;
@@ -93,6 +96,7 @@ use shardline_wire::{
     connection::{ConnectionError, Payload},
     handshake::Login,
     packet::FrameError,
+    session_track::SessionChange,
 };
 use shared::Shared;
 use spread::Spread;
@@ -135,6 +139,10 @@ pub(crate) struct Session {
     pub(crate) host: String,
     /// The roles that it has taken on.
     roles: Vec<String>,
+    /// The definer of the running procedure, whose privileges apply in place of the account's.
+    definer: Option<String>,
+    /// Changes of session state that the next OK packet reports.
+    tracked: Vec<SessionChange>,
     /// Whether the account may do everything, once it was looked at.
     known_rights: Option<rights::Known>,
     /// Subqueries of the running text are not answered first.
@@ -224,6 +232,8 @@ impl Session {
             user: login.user.clone(),
             host: host.clone(),
             roles: Vec::new(),
+            definer: None,
+            tracked: Vec::new(),
             known_rights: None,
             answers_whole: false,
             views_written: false,
@@ -275,8 +285,7 @@ impl Session {
         if let Err(error) = session.check_login() {
             return Err(Box::new((session.client, error)));
         }
-        let mariadb = session.shared.wire.server_version.contains("MariaDB");
-        if let Err(error) = session.take_names(Names::of_collation(login.charset, mariadb)) {
+        if let Err(error) = session.take_handshake(login.charset) {
             return Err(Box::new((session.client, error)));
         }
         if let Some(database) = login.database.as_deref().filter(|name| !name.is_empty())
@@ -443,6 +452,7 @@ impl Session {
                 self.shared.metrics.error(&error);
                 self.diagnostics.error(&error);
                 self.values.row_count = -1;
+                self.tracked.clear();
                 self.client.queue_error(&error);
             }
         }

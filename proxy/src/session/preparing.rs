@@ -21,6 +21,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_model::catalog::Catalog;
+use shardline_router::{plan::TableName, rights::Need};
 use shardline_router::{
     plan::{Plan, SessionStatement},
     refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
@@ -62,7 +63,10 @@ impl Session {
         let mut scratch = Scratch::new();
         let mut text = Cow::Borrowed(sql);
         let mut template = self.template(&text, &catalog, &mut scratch);
-        if template.as_ref().is_err_and(|error| error.number == OF_VIEW) {
+        if template
+            .as_ref()
+            .is_err_and(|error| error.number == OF_VIEW && !error.is_access_denied())
+        {
             template = self.without_views(sql, &catalog).and_then(|(written, _)| {
                 self.check_text(sql, &catalog)?;
                 text = Cow::Owned(written);
@@ -292,6 +296,10 @@ impl Session {
         let catalog = self.catalog();
         self.check_reach(database, &catalog)?;
         let name = String::from_utf8_lossy(table).into_owned();
+        let listed = TableName { database: database.to_owned(), table: name.clone() };
+        if !database.eq_ignore_ascii_case("information_schema") {
+            self.check_needs(&[Need::Listing { name: listed }], &catalog)?;
+        }
         let sql = format!("SELECT * FROM {} LIMIT 0", super::schema::quoted(&name));
         let statement = self.prepare_on_shard(sql.as_bytes(), &catalog).await?;
         let definitions = statement

@@ -359,7 +359,11 @@ impl Session {
     ) -> Result<(), Stopped> {
         let shown = format!("{}.{}", name.database, name.table);
         self.check_recursion(&name).await?;
-        let definition = self.definition(&name).await?;
+        let definition = self.definition(&name).await;
+        // An account without EXECUTE does not learn whether the procedure exists.
+        let definer = definition.as_ref().ok().and_then(|found| found.definer.as_ref());
+        self.check_execute(&name, definer, &self.catalog())?;
+        let definition = definition?;
         let procedure = definition.procedure.clone();
         let (expected, got) = (procedure.parameters.len(), arguments.len());
         if expected != got {

@@ -3,6 +3,7 @@
 use super::{
     Position, Session,
     failure::Failure,
+    large,
     planned::{Noted, Planned, Unplanned},
     prepared::Known,
     reads::Reading,
@@ -27,6 +28,7 @@ use shardline_router::{
     lexer::Lexer,
     numbers::Numbers,
     plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
+    refusal::NO_SUCH_TABLE,
     router::Scratch,
     template::{BindError, BindInput, Template},
     view::SessionView,
@@ -55,7 +57,10 @@ impl Session {
         if self.named_locks.is_any() {
             self.check_named_locks()?;
         }
-        let mut planned = self.planned(&statement, known.as_deref_mut());
+        let mut planned = match statement.sql.len() < large::BYTES_MIN || known.is_some() {
+            true => self.planned(&statement, known.as_deref_mut()),
+            false => Box::pin(self.plan_large(&statement)).await,
+        };
         if self.is_held(&planned) {
             drop(planned);
             Box::pin(self.until_admitted()).await?;
@@ -300,11 +305,17 @@ impl Session {
         catalog: &Catalog,
     ) -> Failure {
         let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
-        let asks = error.number == number::NOT_SUPPORTED
+        let asks = [number::NOT_SUPPORTED, NO_SUCH_TABLE].contains(&error.number)
             && Lexer::tokenize(sql, self.mode)
                 .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
         if !asks {
             return error.into();
+        }
+        // The server's answer would tell an account about tables that it may not use.
+        if !self.views_written
+            && let Err(denied) = self.check_text(sql, catalog)
+        {
+            return denied.into();
         }
         match self.prepare_on_shard(sql, catalog).await {
             Err(Failure::Sql(told)) if told.is_from_server() && told.number != UNPREPARABLE => {
@@ -317,13 +328,14 @@ impl Session {
 
     /// The template of a text that the account may run, on one snapshot.
     pub(super) fn template(
-        &self,
+        &mut self,
         sql: &[u8],
         catalog: &Arc<Catalog>,
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
         let template = self.template_of_any(sql, catalog, scratch)?;
-        self.check_template(&template, sql, catalog)?;
+        let privileged = self.check_template(&template, sql, catalog)?;
+        self.state.set_privileged(privileged);
         Ok(template)
     }
 
@@ -344,7 +356,7 @@ impl Session {
         known: Option<&mut Option<Known>>,
         catalog: &Arc<Catalog>,
     ) -> Result<Noted, Unplanned> {
-        let may = self.may_everything(catalog) || self.views_written;
+        let may_everything = self.may_everything(catalog);
         let view = SessionView {
             database: self.state.database(),
             sql_mode: self.mode,
@@ -371,8 +383,11 @@ impl Session {
                 (&*template, self.scratch.literals())
             }
         };
-        if !may {
-            self.check_template(template, statement.sql, catalog).map_err(Unplanned::Refused)?;
+        if may_everything {
+            self.state.set_privileged(true);
+        } else if !self.views_written {
+            let privileged = self.check_template(template, statement.sql, catalog);
+            self.state.set_privileged(privileged.map_err(Unplanned::Refused)?);
         }
         let worker = self.seat.worker();
         let of_rows = template.is_of_rows();

@@ -99,6 +99,7 @@ impl Session {
             let kill = &self.registration.kill;
             let is_victim = kill.is_deadlock();
             let left_nothing = match &done {
+                _ if self.diagnostics.has(number::INCOMPLETE_ROLLBACK) => false,
                 Err(Failure::Sql(error)) => {
                     error.leaves_nothing()
                         || (is_victim && error.number == number::QUERY_INTERRUPTED)

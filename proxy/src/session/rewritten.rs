@@ -24,6 +24,7 @@ impl Session {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         match error.number {
+            _ if error.is_access_denied() => Err(error.into()),
             OF_VIEW => Box::pin(self.through_views(statement, catalog)).await,
             OF_SEARCH => Box::pin(self.search_twice(statement, catalog)).await,
             OF_PARAMETERS if statement.literals.is_none() => {

@@ -5,11 +5,13 @@ use super::Session;
 use crate::{error::SqlError, peers::PEER_USER};
 use shardline_model::{
     catalog::Catalog,
+    definer::Definer,
     id::Epoch,
-    rights::{self as held, Privileges},
+    rights::{self as held, Privileges, Scope},
     roles::Held,
 };
 use shardline_router::{
+    plan::TableName,
     rights::{self, Need},
     template::Template,
 };
@@ -28,18 +30,54 @@ impl Session {
         match self.known_rights {
             Some(known) if known.planned == catalog.planned => known.is_free,
             _ => {
-                let is_free = self.rights(catalog).is_all();
+                let is_free = self.needs_no_check(catalog);
                 self.known_rights = Some(Known { planned: catalog.planned, is_free });
                 is_free
             }
         }
     }
 
+    fn needs_no_check(&self, catalog: &Catalog) -> bool {
+        self.rights(catalog).is_all() && !self.shared.limited_definers.exist(catalog)
+    }
+
     /// With those of the roles that the session has taken on.
     pub(super) fn rights<'c>(&self, catalog: &'c Catalog) -> Held<'c> {
         match self.user == PEER_USER {
             true => Held::own(&held::EVERYTHING),
-            false => catalog.rights_of(&self.user, &self.roles),
+            false => match &self.definer {
+                Some(definer) => definer_rights(catalog, definer),
+                None => catalog.rights_of(&self.user, &self.roles),
+            },
+        }
+    }
+
+    /// The account whose privileges apply: a running procedure's definer, or the session's own.
+    pub(super) fn current_user(&self) -> &str {
+        self.definer.as_deref().unwrap_or(&self.user)
+    }
+
+    /// Runs the following statements as a procedure's definer, or as the session's account again.
+    /// Returns the previous definer.
+    pub(super) fn set_definer(&mut self, definer: Option<String>) -> Option<String> {
+        let previous = std::mem::replace(&mut self.definer, definer);
+        self.known_rights = None;
+        self.values.current_user = format!("{}@%", self.current_user());
+        previous
+    }
+
+    /// Refuses a procedure that the current account, or the definer it runs as, may not execute.
+    pub(super) fn check_execute(
+        &self,
+        name: &TableName,
+        definer: Option<&Definer>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        check_execute(name, &self.rights(catalog), (self.current_user(), &self.host))?;
+        match definer.and_then(Definer::runs_as) {
+            Some(user) if !catalog.users.contains_key(user) => Err(SqlError::no_such_definer(user)),
+            Some(user) => check_execute(name, &definer_rights(catalog, user), (user, "%")),
+            None => Ok(()),
         }
     }
 
@@ -48,27 +86,38 @@ impl Session {
         self.rights(&self.catalog()).everywhere().has(privileges)
     }
 
-    /// Refuses a statement that the account may not run; `template` is that of the text.
+    /// Refuses a statement that the account may not run; `template` is that of the text. Returns
+    /// whether the backend connection needs its privileged role for it.
     pub(super) fn check_template(
         &self,
         template: &Template,
         sql: &[u8],
         catalog: &Catalog,
-    ) -> Result<(), SqlError> {
+    ) -> Result<bool, SqlError> {
         // What a statement needs is not even asked for those who may do everything.
-        if self.rights(catalog).is_all() {
-            return Ok(());
+        if self.needs_no_check(catalog) {
+            return Ok(true);
         }
-        self.check_needs(template.needs(sql, &self.view(), catalog), catalog)
+        self.check_statement(template.needs(sql, &self.view(), catalog), catalog)
     }
 
-    /// The same for a text that reads views: rights on these are enough, whatever is inside.
-    pub(super) fn check_text(&self, sql: &[u8], catalog: &Catalog) -> Result<(), SqlError> {
-        if self.rights(catalog).is_all() {
-            return Ok(());
-        }
-        let needs = rights::needs(sql, &self.view(), catalog);
-        self.check_needs(&needs.map_err(|refusal| SqlError::refused(&refusal))?, catalog)
+    /// Checks a text that has no template, and chooses the backend role for it.
+    pub(super) fn check_text(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), SqlError> {
+        let privileged = self.needs_no_check(catalog)
+            || match rights::needs(sql, &self.view(), catalog) {
+                Ok(needs) => self.check_statement(&needs, catalog)?,
+                Err(_) if self.rights(catalog).is_all() => true,
+                Err(refusal) => return Err(SqlError::refused(&refusal)),
+            };
+        self.state.set_privileged(privileged);
+        Ok(())
+    }
+
+    fn check_statement(&self, needs: &[Need], catalog: &Catalog) -> Result<bool, SqlError> {
+        self.check_needs(needs, catalog)?;
+        // SUPER may set restricted session variables, which every later statement carries.
+        let is_super = self.rights(catalog).everywhere().has(Privileges::SUPER);
+        Ok(is_super || needs.iter().any(Need::needs_backend_role))
     }
 
     /// Refuses to show what is in a database in which the account has no right at all.
@@ -78,55 +127,98 @@ impl Session {
 
     pub(super) fn check_needs(&self, needs: &[Need], catalog: &Catalog) -> Result<(), SqlError> {
         let rights = self.rights(catalog);
-        if rights.is_all() {
-            return Ok(());
-        }
-        needs.iter().try_for_each(|need| self.check_need(need, &rights))
+        let account = (self.current_user(), self.host.as_str());
+        needs.iter().try_for_each(|need| match need {
+            Need::Nested { account: definer, view, need } => {
+                let checked = match definer {
+                    _ if view.is_none() && self.is_of_temporary(need) => Ok(()),
+                    None => check(need, &rights, account),
+                    Some(name) if !catalog.users.contains_key(name) => {
+                        return Err(SqlError::no_such_definer(name));
+                    }
+                    Some(name) => check(need, &definer_rights(catalog, name), (name, "%")),
+                };
+                // The client must not learn what the view reads.
+                checked.map_err(|error| match view {
+                    Some(view) => SqlError::view_invalid(&view.database, &view.table),
+                    None => error,
+                })
+            }
+            _ if rights.is_all() || self.is_of_temporary(need) => Ok(()),
+            _ => check(need, &rights, account),
+        })
     }
 
-    fn check_need(&self, need: &Need, rights: &Held<'_>) -> Result<(), SqlError> {
-        match need {
-            Need::Everywhere(wanted) => match wanted.without(rights.everywhere()) {
-                Privileges::NONE => Ok(()),
-                missing => Err(SqlError::denied_everywhere(&missing.names())),
-            },
-            Need::Database { name, privileges } => match rights.on(name, None).has(*privileges) {
-                true => Ok(()),
-                false => Err(SqlError::denied_on_database(&self.user, name)),
-            },
-            Need::Table { name, .. } if self.temporary.has(name) => Ok(()),
-            Need::Table { name, privileges } => {
-                let missing = privileges.without(rights.on(&name.database, Some(&name.table)));
-                match missing.names().first() {
-                    None => Ok(()),
-                    Some(_) if missing.has(Privileges::LOCK_TABLES) => {
-                        Err(SqlError::denied_on_database(&self.user, &name.database))
-                    }
-                    Some(command) => {
-                        let account = (self.user.as_str(), self.host.as_str());
-                        Err(SqlError::denied_on_table(
-                            command,
-                            account,
-                            &name.database,
-                            &name.table,
-                        ))
-                    }
-                }
-            }
-            Need::Function { name } => {
-                let execute = Privileges::named("EXECUTE").unwrap_or(Privileges::ALL);
-                match rights.on(&name.database, None).has(execute) {
-                    true => Ok(()),
-                    false => {
-                        let account = (self.user.as_str(), self.host.as_str());
-                        Err(SqlError::denied_on_routine(account, &name.database, &name.table))
-                    }
-                }
-            }
-            Need::Any { database } => match rights.reaches(database) {
-                true => Ok(()),
-                false => Err(SqlError::denied_on_database(&self.user, database)),
-            },
+    /// A session needs no privilege on its own temporary tables.
+    fn is_of_temporary(&self, need: &Need) -> bool {
+        matches!(need, Need::Table { name, .. } | Need::AnyOnTable { name } | Need::Listing { name } if self.temporary.has(name))
+    }
+}
+
+/// Roles do not apply to a definer.
+fn definer_rights<'c>(catalog: &'c Catalog, definer: &str) -> Held<'c> {
+    catalog.rights_of(definer, &[])
+}
+
+/// Checks one need against the privileges of `account`, which is a user and a host.
+fn check(need: &Need, rights: &Held<'_>, account: (&str, &str)) -> Result<(), SqlError> {
+    let (user, _) = account;
+    let require =
+        |holds: bool, error: &dyn Fn() -> SqlError| if holds { Ok(()) } else { Err(error()) };
+    match need {
+        Need::Everywhere(wanted) => match wanted.without(rights.everywhere()) {
+            Privileges::NONE => Ok(()),
+            missing => Err(SqlError::denied_everywhere(&missing.names())),
+        },
+        Need::Database { name, privileges } => {
+            require(rights.on(name, None).has(*privileges), &|| {
+                SqlError::denied_on_database(user, name)
+            })
         }
+        Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
+            let missing = privileges.without(rights.on(&name.database, Some(&name.table)));
+            match missing.names().first() {
+                None => Ok(()),
+                Some(_) if missing.has(Privileges::LOCK_TABLES) => {
+                    Err(SqlError::denied_on_database(user, &name.database))
+                }
+                Some(command) => {
+                    Err(SqlError::denied_on_table(command, account, &name.database, &name.table))
+                }
+            }
+        }
+        Need::AnyOnTable { name } => {
+            let TableName { database, table } = name;
+            let on_tables =
+                Privileges::all_on(&Scope::Table { database: String::new(), table: String::new() });
+            let holds = on_tables.without(rights.on(database, Some(table))) != on_tables;
+            require(holds, &|| SqlError::denied_on_table("SHOW", account, database, table))
+        }
+        Need::Listing { name: TableName { database, table } } => {
+            let held = rights.on(database, Some(table));
+            let holds = held.has(Privileges::SELECT) || held != rights.on(database, None);
+            require(holds, &|| SqlError::denied_on_table("SELECT", account, database, table))
+        }
+        Need::Definer { account } => {
+            let holds = account == user || rights.everywhere().has(Privileges::SUPER);
+            require(holds, &|| SqlError::denied_everywhere(&["SUPER"]))
+        }
+        Need::Function { name } => check_execute(name, rights, account),
+        Need::Any { database } => {
+            require(rights.reaches(database), &|| SqlError::denied_on_database(user, database))
+        }
+        Need::BackendRole => Ok(()),
+        Need::Nested { .. } => Err(SqlError::internal("a nested privilege check is nested again")),
+    }
+}
+
+fn check_execute(
+    name: &TableName,
+    rights: &Held<'_>,
+    account: (&str, &str),
+) -> Result<(), SqlError> {
+    match rights.on(&name.database, None).has(Privileges::EXECUTE) {
+        true => Ok(()),
+        false => Err(SqlError::denied_on_routine(account, &name.database, &name.table)),
     }
 }

@@ -9,6 +9,7 @@ use shardline_model::{
 };
 use shardline_router::{
     called,
+    definer::Clauses,
     lexer::SqlMode,
     plan::{Routine, RoutineStatement, TableName},
 };
@@ -16,6 +17,8 @@ use std::time::{Duration, Instant};
 
 /// How long proxies may take to know of a function.
 const FOLLOW_MAX: Duration = Duration::from_secs(30);
+/// A server's note that it has no account of the definer's name.
+const NO_SUCH_DEFINER: u16 = 1449;
 const PAUSE: Duration = Duration::from_millis(5);
 
 fn full(name: &TableName) -> String {
@@ -41,17 +44,24 @@ impl Session {
         match statement {
             RoutineStatement::Create { routine, name, if_not_exists, or_replace, text, uses } => {
                 let text = sql.get(text.clone()).unwrap_or_default();
-                let create =
-                    [if *or_replace { "CREATE OR REPLACE " } else { "CREATE " }.as_bytes(), text]
-                        .concat();
+                let verb = if *or_replace { "CREATE OR REPLACE " } else { "CREATE " };
+                let definer = Clauses::of(sql, self.mode).or_default(self.current_user());
                 let Some(uses) = uses.as_deref() else {
-                    return self
-                        .make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
-                        .await;
+                    // Servers never run a procedure, so they can keep its true definer.
+                    let create =
+                        [verb.as_bytes(), definer.clause().as_bytes(), b" ", text].concat();
+                    self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
+                        .await?;
+                    self.diagnostics.remove(NO_SUCH_DEFINER);
+                    return Ok(());
                 };
+                let create = [verb.as_bytes(), text].concat();
                 // One of that name may be there, and stay.
                 let before = self.catalog().function(&name.database, &name.table);
-                let mut both = uses.clone();
+                // Until the new body is on every shard, the invoker's privileges apply.
+                let stays = before.as_ref().filter(|_| !or_replace);
+                let mut both =
+                    Uses { definer: stays.and_then(|old| old.definer.clone()), ..uses.clone() };
                 both.extend(before.clone().unwrap_or_default());
                 let since = self.note_function(name, Some(&both)).await?;
                 if let Err(refusal) = self.admit_function(name, &shards, since).await {
@@ -59,7 +69,9 @@ impl Session {
                     return Err(refusal.into());
                 }
                 self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists).await?;
-                self.note_function(name, Some(if *if_not_exists { &both } else { uses })).await?;
+                let created = Uses { definer: Some(definer), ..uses.clone() };
+                let existed = *if_not_exists && stays.is_some();
+                self.note_function(name, Some(if existed { &both } else { &created })).await?;
             }
             RoutineStatement::Drop { routine, name, if_exists } => {
                 let forgotten = self.catalog().with_function(&name.database, &name.table, None);
@@ -164,6 +176,9 @@ impl Session {
         create: &[u8],
     ) -> Result<(), Failure> {
         self.on_shard(shard, create).await?;
+        if routine == Routine::Procedure {
+            return Ok(());
+        }
         // The account that made it is this proxy's, and goes with it.
         let invoker = format!("ALTER {} {} SQL SECURITY INVOKER", routine.word(), full(name));
         self.on_shard(shard, invoker.as_bytes()).await.map(|_| ())

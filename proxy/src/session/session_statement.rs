@@ -27,7 +27,10 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         match statement {
-            SessionStatement::Use { database } => self.use_database(&database)?,
+            SessionStatement::Use { database } => {
+                self.use_database(&database)?;
+                self.track_database();
+            }
             SessionStatement::Set { assignments } => Box::pin(self.set(&assignments)).await?,
             SessionStatement::Begin { read_only, consistent_snapshot } => {
                 self.unlock_for_transaction().await?;
@@ -125,8 +128,8 @@ impl Session {
                 let database = database.as_deref();
                 return Box::pin(self.show_table_status(sql, database, protocol, position)).await;
             }
-            SessionStatement::MaintainTables { .. } => {
-                return Box::pin(self.maintain_tables(sql, protocol, position)).await;
+            SessionStatement::MaintainTables { tables } => {
+                return Box::pin(self.maintain_tables(&tables, sql, protocol, position)).await;
             }
             SessionStatement::ChecksumTables { tables } => {
                 return Box::pin(self.checksum_tables(&tables, sql, protocol, position)).await;

@@ -22,6 +22,7 @@ use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     plan::Assignment,
 };
+use shardline_wire::session_track::SessionChange;
 use std::time::Duration;
 
 /// Variables that are set together as [`Names`].
@@ -102,6 +103,7 @@ impl Session {
                     Some(on) => on,
                     None => self.evaluate_boolean(name, value).await?,
                 };
+                self.track_autocommit(on);
                 self.set_autocommit(on).await
             }
             Assignment::Session { name, value } if name == "sql_log_bin" => {
@@ -176,7 +178,8 @@ impl Session {
                 Err(failure) => return Err(failure),
             };
             let mut made = false;
-            let set = server.apply(&mut connection, &self.state, &mut made).await;
+            let set =
+                server.apply(&mut connection, &self.state, &mut made, &mut self.tracked).await;
             if made && matches!(&set, Err(BackendFailure::Told(_))) {
                 match self.transaction.is_branch(shard) || self.temporary.is_at(shard) {
                     true => connection.note_applied(server.unsure(&self.state)),
@@ -305,14 +308,16 @@ impl ServerPart {
         connection: &mut BackendConnection,
         state: &SessionState,
         made: &mut bool,
+        tracked: &mut Vec<SessionChange>,
     ) -> Result<(SessionState, Option<SqlMode>), BackendFailure> {
         connection.apply(state).await?;
         if !self.list.is_empty() {
-            connection.query_ok(format!("SET {}", self.list.join(", ")).as_bytes()).await?;
+            let sql = format!("SET {}", self.list.join(", "));
+            tracked.extend(connection.query_ok(sql.as_bytes()).await?.session);
         }
         *made = true;
         for sql in &self.transaction {
-            connection.query_ok(sql.as_bytes()).await?;
+            tracked.extend(connection.query_ok(sql.as_bytes()).await?.session);
         }
         let (state, mode) = self.read_back(connection, state.clone()).await?;
         let mut applied = state.clone();

@@ -20,7 +20,10 @@ impl Session {
                 "SET SESSION sql_mode before the statement and put it back after it",
             )
             .into()),
-            Ok(()) => Box::pin(self.statement(statement, None, Instant::now())).await,
+            Ok(()) => {
+ self.tracked.clear();
+ Box::pin(self.statement(statement, None, Instant::now())).await
+}
             Err(failure) => Err(failure),
         };
         for assignment in assignments {

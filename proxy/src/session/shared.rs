@@ -25,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) meta: Arc<MetaClient>,
     /// The lease, while there is one.
     pub(crate) lease: ArcSwapOption<ProxyLease>,
+    /// Whether views and functions need a check even for accounts with all privileges.
+    pub(crate) limited_definers: super::definers::LimitedDefiners,
     /// Plans.
     pub(crate) router: Router,
     /// Connections to the shards.

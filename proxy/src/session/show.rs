@@ -284,6 +284,7 @@ impl Session {
             }
             table.rows.push(row);
         }
+        self.show_view_definer(name, &mut table);
         self.answer_table(&table, protocol, position)
     }
 

@@ -8,6 +8,7 @@ use super::{
     trigger,
 };
 use bytes::Bytes;
+use shardline_model::definer::Definer;
 use shardline_router::plan::{Shown, TableName};
 use shardline_wire::column::ColumnDefinition;
 use std::collections::BTreeSet;
@@ -28,8 +29,19 @@ impl Session {
             Shown::Tables => table.rows.retain(|row| !is_of_index(row)),
             Shown::Indexes(name) => self.show_unique(name, &mut table),
             Shown::Columns(name) => self.show_unique_columns(name, &mut table),
+            Shown::View(name) => self.show_view_definer(name, &mut table),
+            Shown::Function(name) => {
+                let uses = self.catalog().function(&name.database, &name.table);
+                show_definer(uses.and_then(|uses| uses.definer).as_ref(), 2, &mut table);
+            }
         }
         self.answer_table(&table, protocol, position)
+    }
+
+    pub(super) fn show_view_definer(&self, name: &TableName, table: &mut Table) {
+        let catalog = self.catalog();
+        let view = catalog.table(&name.database, &name.table).filter(|_| !self.temporary.has(name));
+        show_definer(view.and_then(|view| view.definer.as_ref()), 1, table);
     }
 
     /// The rows of a SHOW that meet a condition. It is asked as a query of those rows, so that it sees all shards.
@@ -98,6 +110,17 @@ impl Session {
                 }
             }
         }
+    }
+}
+
+/// Puts the catalog's definer into the CREATE statement in column `column`.
+fn show_definer(definer: Option<&Definer>, column: usize, table: &mut Table) {
+    let Some(definer) = definer else { return };
+    for text in table.rows.iter_mut().filter_map(|row| row.get_mut(column)?.as_mut()) {
+        // The clauses come before anything that may be in another character set.
+        let head = text.utf8_chunks().next().map(|chunk| chunk.valid()).unwrap_or_default();
+        let (length, shown) = (head.len(), definer.shown_in(head));
+        text.splice(..length, shown.into_bytes());
     }
 }
 

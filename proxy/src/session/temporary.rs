@@ -178,7 +178,12 @@ impl Session {
     pub(crate) async fn hide_temporary(&mut self) -> Result<(), Failure> {
         let Some(home) = self.temporary.home else { return Ok(()) };
         let other = b"SET SESSION pseudo_thread_id = @@pseudo_thread_id ^ 1073741824";
-        Box::pin(self.on_shard(home, other)).await.map(|_| ())
+        // Only this statement, which is ours, runs with the privileged role.
+        let was_privileged = self.state.is_privileged();
+        self.state.set_privileged(true);
+        let done = Box::pin(self.on_shard(home, other)).await;
+        self.state.set_privileged(was_privileged);
+        done.map(|_| ())
     }
 
     /// Ends that.
@@ -432,6 +437,7 @@ impl Session {
             unique_keys: definition.unique_keys,
             auto_increment: definition.auto_increment,
             view: None,
+            definer: None,
         }));
         Ok(())
     }

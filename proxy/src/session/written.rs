@@ -119,6 +119,11 @@ impl Written {
         self.shards.iter().find(|(known, _)| *known == shard).map(|(_, on_shard)| on_shard)
     }
 
+    /// The tables that it wrote on a shard; None if not all of them were noted.
+    pub(crate) fn tables(&self, shard: ShardId) -> Option<&[Arc<TableName>]> {
+        self.known(shard).filter(|known| known.whole).map(|known| known.tables.as_slice())
+    }
+
     /// What it wrote on a shard.
     pub(crate) fn on(&self, shard: ShardId) -> OnShard {
         let on_shard = self.known(shard).cloned().unwrap_or_default();

@@ -1,6 +1,7 @@
 //! What the numbers of collations stand for that clients name when they connect.
 
 use super::Names;
+use shardline_router::lexer::SqlMode;
 
 /// Numbers, character sets and collations that MariaDB and MySQL have in common, without those that no client may send.
 const COLLATIONS: &[(u16, &str, &str)] = &[
@@ -150,6 +151,18 @@ const OF_MYSQL: &[(u16, &str, &str)] = &[
 ];
 
 impl Names {
+    /// The character sets of a client that logs in with a collation's number. From MariaDB 11.5 the
+    /// old default collation of a Unicode character set stands for `uca1400_ai_ci`.
+    pub(crate) fn of_login(number: u16, server: SqlMode) -> Names {
+        let names = Names::of_collation(number, server.is_mariadb());
+        let charset = names.client();
+        let is_remapped = server.server_version >= 110_500
+            && charset.starts_with("utf8")
+            && names.collation() == format!("{charset}_general_ci");
+        let remapped = Names::new(charset, Some(charset), &format!("{charset}_uca1400_ai_ci"));
+        remapped.ok().filter(|_| is_remapped).unwrap_or(names)
+    }
+
     /// The character sets that a collation's number stands for. One that the servers do not know is taken as utf8mb4, as
     /// they take it.
     pub(crate) fn of_collation(number: u16, mariadb: bool) -> Names {

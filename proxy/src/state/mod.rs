@@ -150,7 +150,10 @@ pub enum LockWaits {
 /// What a session has set, or what a backend connection has applied. A clone costs a
 /// counter; a change copies what is shared.
 #[derive(Clone, Debug)]
-pub struct SessionState(Arc<Settings>, LockWaits);
+pub struct SessionState(Arc<Settings>, LockWaits, Privileged);
+
+/// Whether the backend account's privileged role is active.
+type Privileged = bool;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -164,7 +167,9 @@ pub(crate) struct Settings {
 
 impl PartialEq for SessionState {
     fn eq(&self, other: &Self) -> bool {
-        self.1 == other.1 && (Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0)
+        self.1 == other.1
+            && self.2 == other.2
+            && (Arc::ptr_eq(&self.0, &other.0) || self.0 == other.0)
     }
 }
 
@@ -181,7 +186,17 @@ impl SessionState {
             next_transaction: None,
             bytes: 0,
         };
-        SessionState(Arc::new(settings), LockWaits::AsSet)
+        SessionState(Arc::new(settings), LockWaits::AsSet, false)
+    }
+
+    /// Activates the backend account's privileged role for the next statement, or deactivates it.
+    pub(crate) fn set_privileged(&mut self, privileged: bool) {
+        self.2 = privileged;
+    }
+
+    /// Whether the privileged role is active.
+    pub(crate) fn is_privileged(&self) -> bool {
+        self.2
     }
 
     /// Chooses how long statements wait for row locks; what was set is kept.

@@ -18,7 +18,7 @@ pub enum RestoreCommand {
     Query(String),
 }
 
-/// What must be sent, in this order, before a statement; at most four commands.
+/// What must be sent, in this order, before a statement; at most five commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
     /// The commands.
@@ -29,6 +29,26 @@ impl Restore {
     /// Whether nothing is to be sent.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
+    }
+
+    /// Adds the change of role. The role is active for the other commands, since setting or
+    /// resetting a restricted variable needs it.
+    pub(crate) fn change_role(
+        &mut self,
+        role: &str,
+        applied: &SessionState,
+        wanted: &SessionState,
+    ) {
+        match (applied.is_privileged(), wanted.is_privileged()) {
+            (false, true) => {
+                self.commands.insert(0, RestoreCommand::Query(format!("SET ROLE {role}")))
+            }
+            (true, false) => {
+                let last = self.commands.len() - usize::from(wanted.next_transaction().is_some());
+                self.commands.insert(last, RestoreCommand::Query("SET ROLE NONE".into()));
+            }
+            (true, true) | (false, false) => {}
+        }
     }
 }
 

@@ -91,7 +91,7 @@ pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
 /// execution before sent, when that had attributes; it is kept up to date.
 ///
 /// # Errors
-/// The packet has another shape, or not as many values without names as the statement has `parameters`.
+/// The packet has another shape, or fewer values without names than the statement has `parameters`.
 pub fn of_execute(
     payload: &[u8],
     parameters: usize,
@@ -115,11 +115,8 @@ pub fn of_execute(
         *known = Some(sent);
     }
     let none_named = |all: &Vec<Sent>| all.iter().all(|one| one.name.is_empty());
-    if known.as_ref().is_none_or(none_named) {
+    if count == parameters && known.as_ref().is_none_or(none_named) {
         // Nothing but the names, which are empty, has to go.
-        if count != parameters {
-            return Err(DecodeError::Invalid { field: "attribute count" });
-        }
         plain.put_slice(nulls);
         plain.put_u8(is_new.into());
         if let Some(all) = known.take().filter(|_| is_new) {
@@ -129,7 +126,8 @@ pub fn of_execute(
         return Ok((plain, attributes));
     }
     let all = known.as_deref().unwrap_or_default();
-    let own = all.iter().filter(|one| one.name.is_empty());
+    // Servers ignore surplus values.
+    let own = all.iter().filter(|one| one.name.is_empty()).take(parameters);
     if all.len() != count || own.clone().count() != parameters {
         return Err(DecodeError::Invalid { field: "attribute count" });
     }
@@ -143,6 +141,7 @@ pub fn of_execute(
     plain.put_u8(1);
     own.for_each(|one| put_type(&mut plain, one.kind));
     read_all(&mut reader, all, nulls, long, &mut attributes, |index, value| match value {
+        _ if index >= parameters => {}
         Some(bytes) => plain.put_slice(bytes),
         None => plain[bitmap + index / 8] |= 1 << (index % 8),
     })?;

@@ -205,7 +205,9 @@ fn next(key_type: &KeyType, part: &KeyPart) -> Option<KeyPart> {
     let next = match part {
         KeyPart::Integer(value) => KeyPart::Integer(value.checked_add(1)?),
         KeyPart::Decimal(value) => KeyPart::Decimal(value.checked_add(1)?),
-        KeyPart::Text(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => return None,
+        KeyPart::Text(_) | KeyPart::Collated(..) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
+            return None;
+        }
     };
     key_type.holds(&next).then_some(next)
 }

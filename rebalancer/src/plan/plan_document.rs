@@ -170,6 +170,7 @@ pub fn described(units: &Units, types: &[KeyType]) -> String {
 fn shown(part: &KeyPart, key_type: &KeyType) -> String {
     match part {
         KeyPart::Text(text) => String::from_utf8_lossy(text).into_owned(),
+        KeyPart::Collated(_, value) => value.text.clone(),
         KeyPart::Integer(_) | KeyPart::Decimal(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
             predicate::literal_sql(part, key_type).trim_matches('\'').to_owned()
         }

@@ -68,7 +68,7 @@ fn both_ways_of_a_row_lead_to_one_lane() {
             let row = vec![text; 7];
             let lane = table.lane_of_selected(&row, &units(), 7).expect("a lane");
             let values = [Value::Int(number), Value::Int(number), Value::Null, Value::Null];
-            let key = table.key_of_image(&values, &units()).expect("a key");
+            let key = table.key_of_image(&values, &units(), &Weighed::new()).expect("a key");
             assert_eq!(table.lane_of_image(&values, &key, &units(), 7), lane, "{keys:?}");
         }
     }

@@ -51,6 +51,7 @@ fn with_views() -> Catalog {
             unique_keys: Vec::new(),
             auto_increment: None,
             view: Some(select.into()),
+            definer: None,
         };
         bank.tables.insert(name.into(), Arc::new(view));
     }

@@ -200,6 +200,12 @@ pub(crate) const WORDS: &[&[&str]] = &[SESSION_FUNCTIONS, LOCKS, OTHER_WORDS];
 
 /// Refuses what cannot be right on shared connections to several servers.
 pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
+    if let Some(name) = quoted_call(pieces) {
+        return Err(Refusal::not_supported(
+            format!("the built-in function {name} is called by a quoted name"),
+            "remove the quotes around its name",
+        ));
+    }
     if !pieces.has_marked(Marks::CALL) {
         return Ok(());
     }
@@ -213,6 +219,44 @@ pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// A quoted call of a function that planning must recognize, which it does by unquoted words.
+fn quoted_call(pieces: &Pieces<'_>) -> Option<String> {
+    let writes = pieces.is_any_word(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"]);
+    let is_call = |at: &usize| {
+        pieces.is(*at, TokenKind::QuotedIdentifier)
+            && pieces.is(at + 1, TokenKind::LeftParen)
+            && !pieces.is(at - 1, TokenKind::Dot)
+            && !pieces
+                .is_any_word(at - 1, &["INSERT", "REPLACE", "IGNORE", "INTO", "TABLE", "WITH"])
+    };
+    let is_watched = |name: &str| {
+        let is_among = |names: &[&str]| names.iter().any(|one| one.eq_ignore_ascii_case(name));
+        // USER is a keyword, so its quoted form is a stored function.
+        (is_of_session(name.as_bytes()) && !is_among(&["USER"])) || (writes && is_among(UNSTEADY))
+    };
+    let names = (1..pieces.len()).filter(is_call).filter_map(|at| pieces.identifier(at));
+    names.filter(|name| is_watched(name)).map(|name| name.to_uppercase()).next()
+}
+
+/// Whether a write's LAST_INSERT_ID(expr) must be kept in a variable, because the OK packet comes
+/// too late for a LAST_INSERT_ID() in the same statement, or cannot carry a 0.
+pub(crate) fn keeps_insert_id(pieces: &Pieces<'_>) -> bool {
+    if !sets_insert_id(pieces) {
+        return false;
+    }
+    let is_read = |at: usize| {
+        pieces.is_word(at, "LAST_INSERT_ID") && pieces.is(at + 2, TokenKind::RightParen)
+    };
+    let first_set = insert_ids(pieces).next().unwrap_or_default();
+    let is_update = pieces.is_word(0, "UPDATE");
+    (if is_update { 0 } else { first_set }..pieces.len()).any(is_read)
+        || insert_ids(pieces).any(|at| {
+            is_update
+                && pieces.is(at + 3, TokenKind::RightParen)
+                && pieces.is(at + 2, TokenKind::Integer)
+        })
 }
 
 /// Calls that give LAST_INSERT_ID() another value.
@@ -239,6 +283,7 @@ pub(crate) fn counts_found_rows(pieces: &Pieces<'_>) -> bool {
 /// Whether user variables are assigned within the statement; a sequence's last number is one.
 pub(crate) fn assigns_variables(pieces: &Pieces<'_>) -> bool {
     sequence::is_changed(pieces)
+        || keeps_insert_id(pieces)
         || (0..pieces.len()).any(|index| {
             pieces.is(index, TokenKind::UserVariable) && pieces.is(index + 1, TokenKind::Assign)
         })

@@ -142,10 +142,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
                 "use the statements of the proxy to change users and settings",
             ));
         }
-        return untold::plan(
-            context,
-            &NotUnderstood { reason: "the table is not in the catalog".into() },
-        );
+        return Err(Refusal::unknown_table(&database, &head.table));
     };
     if table.is_view() && context.catalog.shards.len() > 1 {
         return Err(Refusal::of_view(&database, &table.name));

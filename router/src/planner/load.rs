@@ -6,7 +6,7 @@ mod clauses;
 use crate::{
     bind::{column_index, find_table, same_name},
     lexer::SqlMode,
-    load::{Format, Home, Ids, KeyColumn, KeySource, Load, LoadRows, is_utf8},
+    load::{Format, Home, Ids, KeyColumn, KeySource, Load, LoadRows},
     plan::{Affected, InsertId, Plan, Refusal, ShardStatement, Traits, Write},
     planner::{
         Context, functions,
@@ -128,7 +128,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
                 group: group.clone(),
                 key: key.collect::<Result<_, _>>()?,
                 types: types.into_iter().collect(),
-                is_utf8: clauses.charset.as_deref().map(is_utf8),
+                charset: clauses.charset.as_deref().map(str::to_ascii_lowercase),
             });
             (shards, Affected::Sum)
         }

@@ -431,12 +431,7 @@ fn owner(table: &Table, prefix: &str, catalog: &Catalog) -> Result<String, Refus
             let names = table.key_column_names();
             let names: Vec<String> =
                 names.iter().map(|name| format!("{prefix}{}", quote_identifier(name))).collect();
-            let mut text = "CASE".to_owned();
-            for shard in group.placement.shards() {
-                let condition = predicate::sql_of(&group.placement, &types, &names, shard);
-                text.push_str(&format!(" WHEN {condition} THEN {}", shard.0));
-            }
-            Ok(text + " ELSE -1 END")
+            Ok(predicate::owner_sql(&group.placement, &types, &names))
         }
     }
 }

@@ -102,9 +102,13 @@ pub(crate) fn all(
     let is_query = pieces.is_any_word(0, &["SELECT", "WITH", "DO", "VALUES"])
         || pieces.is(0, TokenKind::LeftParen);
     let is_asked = calls.iter().any(|call| call.function == SessionFunction::LastInsertId);
-    if is_query
-        && functions::insert_ids(pieces).any(|start| is_asked || !is_whole_item(pieces, start))
-    {
+    let needs_variable = match is_query {
+        true => {
+            functions::insert_ids(pieces).any(|start| is_asked || !is_whole_item(pieces, start))
+        }
+        false => functions::keeps_insert_id(pieces),
+    };
+    if needs_variable {
         for call in calls.iter_mut().filter(|call| call.function == SessionFunction::LastInsertId) {
             call.function = SessionFunction::NewInsertId;
         }

@@ -2,10 +2,11 @@
 //! untouched when every table that they could name is on one shard.
 
 use crate::{
-    bind::find_table,
+    bind::{find_table, is_built_in, same_name},
     expand,
     lexer::TokenKind,
     parse::{NotUnderstood, Pieces},
+    places,
     plan::{InsertId, Refusal, Target, Traits},
     planner::{
         Context, compute::ComputeForm, functions, named_lock, select::ReadForm, sequence, shape,
@@ -18,7 +19,7 @@ use shardline_model::{
     catalog::{Table, TableKind},
     id::{GroupId, ShardId},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 /// What such a statement's tables allow.
 #[derive(Debug, Default)]
@@ -58,6 +59,9 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
     let reads = pieces.is_any_word(verb, &["SELECT", "WITH", "VALUES", "TABLE", "DO"]);
     if !reads && !pieces.is_any_word(verb, &["INSERT", "REPLACE", "UPDATE", "DELETE"]) {
         return refuse();
+    }
+    if let Some((database, table)) = unknown_tables(context).first() {
+        return Err(Refusal::unknown_table(database, table));
     }
     let candidates = candidates(context);
     let words = 0..pieces.len();
@@ -159,6 +163,28 @@ fn everywhere(
 /// All tables that a statement could name.
 pub(crate) fn tables(context: &Context<'_>) -> Vec<Arc<Table>> {
     candidates(context).tables
+}
+
+/// The names that stand where tables do and that neither the catalog, the servers nor WITH define.
+pub(crate) fn unknown_tables(context: &Context<'_>) -> Vec<(String, String)> {
+    let pieces = context.pieces;
+    let defines = |at: usize| {
+        let has_columns = pieces.is(at + 1, TokenKind::LeftParen);
+        let word = if has_columns { pieces.behind_parenthesis(at + 1) } else { at + 1 };
+        pieces.is_word(word, "AS") && pieces.is(word + 1, TokenKind::LeftParen)
+    };
+    let is_common_table = |name: &str| {
+        (0..pieces.len())
+            .any(|at| pieces.identifier(at).is_some_and(|one| same_name(&one, name)) && defines(at))
+    };
+    let unknown = |place: &Range<usize>| {
+        let (database, table) = places::named(pieces, place, context.view.database)?;
+        let is_known = find_table(context.catalog, &database, &table).is_some()
+            || is_built_in(&database, &table)
+            || (place.len() == 1 && is_common_table(&table));
+        (!is_known).then_some((database, table))
+    };
+    places::tables(pieces).iter().filter_map(unknown).collect()
 }
 
 /// The groups of all tables that a statement could name.

@@ -8,32 +8,44 @@ use crate::{
     places,
     plan::TableName,
 };
-use shardline_model::rights::Privileges;
+use shardline_model::{catalog::Table, rights::Privileges};
 use std::ops::Range;
 
 /// Words after which a name with a parenthesis is a table or an index. All are reserved, so no
 /// column or alias can pass for one.
-const BEFORE_OTHER_NAMES: &[&str] =
-    &["INSERT", "REPLACE", "IGNORE", "INTO", "TABLE", "KEY", "INDEX", "REFERENCES"];
+const BEFORE_OTHER_NAMES: &[&str] = &[
+    "INSERT",
+    "REPLACE",
+    "IGNORE",
+    "DELAYED",
+    "LOW_PRIORITY",
+    "INTO",
+    "TABLE",
+    "KEY",
+    "INDEX",
+    "REFERENCES",
+];
 
 impl Asked<'_> {
     /// The functions that a text calls; `database` is that of unqualified names.
     pub(super) fn of_calls(&mut self, pieces: &Pieces<'_>, database: Option<&str>) {
+        self.of_file_functions(pieces);
         for name in calls(pieces) {
-            self.of_file_function(pieces, &name);
             let Some((database, function)) = places::named(pieces, &name, database) else {
                 continue;
             };
-            if self.catalog.function(&database, &function).is_some() {
+            // A qualified name is a stored function, also one that the catalog does not know.
+            let is_qualified = name.len() > 1 && !database.eq_ignore_ascii_case("_shardline");
+            if is_qualified || self.catalog.function(&database, &function).is_some() {
                 self.add(Need::Function { name: TableName { database, table: function } });
             }
         }
     }
 
     /// A built-in function can also be called by its quoted name.
-    fn of_file_function(&mut self, pieces: &Pieces<'_>, name: &Range<usize>) {
-        let function = pieces.identifier(name.end - 1);
-        if function.is_some_and(|function| function.eq_ignore_ascii_case("LOAD_FILE")) {
+    pub(super) fn of_file_functions(&mut self, pieces: &Pieces<'_>) {
+        let mut functions = calls(pieces).filter_map(|name| pieces.identifier(name.end - 1));
+        if functions.any(|function| function.eq_ignore_ascii_case("LOAD_FILE")) {
             self.everywhere(Privileges::FILE);
         }
     }
@@ -41,9 +53,7 @@ impl Asked<'_> {
     /// The column defaults and options of a table in `database`.
     pub(super) fn of_table_definition(&mut self, tokens: &Tokens<'_>, database: &str) {
         let pieces = Pieces::from_tokens(tokens);
-        for name in calls(&pieces) {
-            self.of_file_function(&pieces, &name);
-        }
+        self.of_file_functions(&pieces);
         for index in 0..pieces.len() {
             if pieces.is_any_word(index, &["DATA", "INDEX"]) && is_directory(&pieces, index + 1) {
                 self.everywhere(Privileges::FILE);
@@ -62,7 +72,7 @@ impl Asked<'_> {
         let Some(name) = places::name_at(pieces, at) else { return };
         for database in [Some(own), self.view.database] {
             if let Some((database, table)) = places::named(pieces, &name, database) {
-                self.table(&database, &table, privileges);
+                self.base_table(&TableName { database, table }, privileges);
             }
         }
     }
@@ -90,4 +100,17 @@ fn merged_tables(pieces: &Pieces<'_>, index: usize) -> Option<Range<usize>> {
         && pieces.is(open, TokenKind::LeftParen)
         && !pieces.is_any_word(open + 1, &["SELECT", "WITH", "VALUES", "TABLE"]);
     is_list.then(|| open + 1..pieces.behind_parenthesis(open) - 1)
+}
+
+/// Whether the ON DUPLICATE KEY UPDATE of an INSERT reads a column of the existing row.
+pub(super) fn update_reads_columns(pieces: &Pieces<'_>, table: &Table) -> bool {
+    let clause = (0..pieces.len()).find(|at| pieces.are_words(*at, &["ON", "DUPLICATE", "KEY"]));
+    let assignments = clause.map(|at| pieces.split_commas(at + 4..pieces.len()));
+    assignments.into_iter().flatten().any(|assignment| {
+        let mut value = assignment.skip_while(|at| !pieces.is(*at, TokenKind::Equal));
+        value.any(|at| {
+            !pieces.is(at + 1, TokenKind::LeftParen)
+                && pieces.identifier(at).is_some_and(|name| table.column(&name).is_some())
+        })
+    })
 }

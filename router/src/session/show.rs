@@ -81,6 +81,14 @@ pub(super) fn recognise(
         end(cursor)?;
         return session(SessionStatement::ShowCreateTable { table });
     }
+    if cursor.accept("CREATE VIEW") {
+        return session(SessionStatement::ShowDefinitions(Shown::View(cursor.table(database)?)));
+    }
+    if cursor.accept("CREATE FUNCTION") {
+        return session(SessionStatement::ShowDefinitions(Shown::Function(
+            cursor.table(database)?,
+        )));
+    }
     if cursor.are("CREATE DATABASE") || cursor.are("CREATE SCHEMA") {
         return Ok(Recognised::Plan(any_shard(true)));
     }

@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = &[
     ("conditions", include_str!("cases/conditions.sql")),
     ("shown", include_str!("cases/shown.sql")),
     ("names", include_str!("cases/names.sql")),
+    ("insert_id", include_str!("cases/insert_id.sql")),
 ];
 
 /// How a statement is compared.

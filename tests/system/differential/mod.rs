@@ -4,6 +4,7 @@
 //! many writes all tables are compared,
 //! `SHARDLINE_CASES` chooses files of hand-written cases, such as `write,views,write`,
 //! `SHARDLINE_EVERY=1` takes all statements of the servers' own tests and not one in four,
+//! `SHARDLINE_LIMITED=1` runs the hand-written cases without global privileges,
 //! `SHARDLINE_SHOWN` sets how many differences are shown,
 //! `SHARDLINE_DUMP` names a file for the SQL of the tables.
 
@@ -22,9 +23,12 @@ mod query;
 mod select;
 
 mod cases;
+mod collations;
 mod corpus;
 mod ids;
+mod privileges;
 mod reads;
+mod refused;
 mod tpch;
 mod writes;
 
@@ -82,6 +86,22 @@ async fn generated(shards: usize) -> Result<()> {
     let names: Vec<&str> = tables.iter().map(|table| table.name.as_str()).collect();
     writes::places(&bench, &names).await?;
     judge(&format!("seed {seed}, {shards} shards"), &seen)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_one_server_denies_is_denied() -> Result<()> {
+    let count = usize::try_from(number("SHARDLINE_STATEMENTS", STATEMENTS as u64))?;
+    privileges::run(&pair::Bench::start(2).await?, number("SHARDLINE_SEED", 1), count).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_of_every_collation_compare_alike() -> Result<()> {
+    judge("collations", &collations::run(&pair::Bench::start(3).await?).await?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_write_changes_no_table() -> Result<()> {
+    judge("refusals", &refused::run(&pair::Bench::start(3).await?).await?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

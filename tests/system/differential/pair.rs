@@ -22,8 +22,14 @@ impl Bench {
         let config = ClusterConfig { shards, meta: 1, proxies: 1, ..ClusterConfig::default() };
         let (cluster, plain) = tokio::join!(Cluster::start(config), Server::start());
         let bench = Self { cluster: cluster?, plain: plain? };
-        let mut pair = bench.connect(None).await?;
+        let mut pair = bench.connect(None, "root").await?;
         pair.both(&[&format!("CREATE DATABASE {DATABASE}")]).await?;
+        let setup = [
+            "CREATE USER limited",
+            "GRANT ALL PRIVILEGES ON `%`.* TO limited",
+            "SET GLOBAL shardline_self_check_ratio = 0.3",
+        ];
+        sql::run(&mut pair.sharded, &setup).await?;
         pair.close().await?;
         Ok(bench)
     }
@@ -52,14 +58,19 @@ impl Bench {
 
     /// A session on each side.
     pub(crate) async fn pair(&self) -> Result<Pair> {
-        self.connect(Some(DATABASE)).await
+        self.nth_pair(shardline_tests::random::number("SHARDLINE_LIMITED", 0)).await
     }
 
-    async fn connect(&self, database: Option<&str>) -> Result<Pair> {
+    /// Every other session has no global privileges, so it runs without the backend's privileged role.
+    pub(crate) async fn nth_pair(&self, number: u64) -> Result<Pair> {
+        self.connect(Some(DATABASE), if number.is_multiple_of(2) { "root" } else { "limited" })
+            .await
+    }
+
+    async fn connect(&self, database: Option<&str>, user: &str) -> Result<Pair> {
         let plain = self.plain.connect().await?;
-        let options: OptsBuilder = self.cluster.options(0);
-        let mut sharded = sql::connect(options).await?;
-        sharded.query_drop("SET GLOBAL shardline_self_check_ratio = 0.3").await?;
+        let options: OptsBuilder = self.cluster.options(0).user(Some(user));
+        let sharded = sql::connect(options).await?;
         let mut pair = Pair { plain, sharded, seen: Seen::default() };
         if let Some(database) = database {
             pair.both(&[&format!("USE {database}")]).await?;

@@ -37,7 +37,7 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize, tables: &[Table]
     let mut number = 0;
     while done < count {
         let mut random = Random::part(seed, 1_000 + number);
-        let mut pair = bench.pair().await?;
+        let mut pair = bench.nth_pair(number).await?;
         let session = SESSIONS[number as usize % SESSIONS.len()];
         for statement in session {
             pair.set(statement).await?;

@@ -34,13 +34,14 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize, tables: &[Table]
         usize::try_from(shardline_tests::random::number("SHARDLINE_COMPARE", COMPARE))?.max(1);
     while done < count {
         let mut random = Random::part(seed, 2_000_000 + number);
-        let mut pair = bench.pair().await?;
+        let mut pair = bench.nth_pair(number).await?;
         let session = SESSIONS[number as usize % SESSIONS.len()];
         for statement in session {
             pair.set(statement).await?;
         }
         for _ in 0..ROUND.min(count - done) {
             let label = format!("write {done} (session {number} {session:?})");
+            let failed = pair.seen.errors + pair.seen.refusals.len();
             if random.percent(8) {
                 transaction(&mut pair, &label, &mut random, &mut changes, tables).await?;
             } else {
@@ -48,7 +49,9 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize, tables: &[Table]
                 pair.check(&label, &statement).await?;
             }
             done += 1;
-            if done.is_multiple_of(every) || done == count {
+            // An error must have changed nothing.
+            let has_failed = pair.seen.errors + pair.seen.refusals.len() > failed;
+            if has_failed || done.is_multiple_of(every) || done == count {
                 compare(&mut pair, done, tables).await?;
             }
         }

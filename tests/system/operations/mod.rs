@@ -2,14 +2,18 @@
 //! the command line, by the API and in SQL, on a cluster as `shardline up` makes it.
 
 mod api;
+mod collations;
 mod computing;
+mod encrypted;
 mod growing;
 mod load;
 mod new_server;
+mod odd_names;
 mod replaced;
 mod steering;
 mod tables;
 mod together;
+mod unregistered;
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;

@@ -71,6 +71,9 @@ impl Random {
             KeyType::Text { chars_max, .. } => {
                 Literal::Text(self.text(u64::from(*chars_max)).into())
             }
+            KeyType::Collated(_, string) => {
+                Literal::Text(self.text(u64::from(string.chars_max)).into())
+            }
             KeyType::Binary { bytes_max, .. } => {
                 let length = self.below(u64::from(*bytes_max) + 1);
                 let bytes: Vec<u8> = (0..length)

@@ -8,6 +8,7 @@ mod dump;
 mod fixture;
 mod locks;
 mod peer;
+mod tracking;
 
 use anyhow::{Context, Result, ensure};
 use differences::{Listed, is_listed, listed, way};

@@ -199,11 +199,19 @@ async fn texts_go_where_the_server_reads_them_to_belong() -> Result<()> {
     let keys = ["\u{e9}t\u{e9}", "\u{65e5}\u{672c}", "a\u{1f600}b", "plain"];
     let text: String = keys.iter().map(|key| format!("{key}\t1\n")).collect();
     // A server reads other characters from these bytes, and so another key.
-    for charset in ["latin1", "utf8mb3", "binary"] {
-        offer(&mut client, text.clone());
+    for charset in ["latin1", "binary"] {
         let statement = format!("LOAD DATA LOCAL INFILE 'f' INTO TABLE t CHARACTER SET {charset}");
-        ensure!(sql::error_of(&mut client, &statement).await? == 1235, "{charset}");
+        load(&mut client, &statement, &text).await?;
+        let stored = sql::rows(&mut client, "SELECT k FROM t").await?.concat();
+        ensure!(stored.len() == keys.len(), "{charset}: {stored:?}");
+        for key in stored {
+            client.exec_drop("DELETE FROM t WHERE k = ?", (&key,)).await?;
+            ensure!(client.affected_rows() == 1, "{charset}: {key} is on the wrong shard");
+        }
     }
+    offer(&mut client, text.clone());
+    let narrow = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t CHARACTER SET utf8mb3";
+    ensure!(sql::error_of(&mut client, narrow).await? == 1300);
     let twice = "LOAD DATA LOCAL INFILE 'f' INTO TABLE t (k, n, K)";
     ensure!(sql::error_of(&mut client, twice).await? == 1110);
     load(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE t", &text).await?;
@@ -261,5 +269,25 @@ async fn clients_are_asked_for_no_file_unless_the_cluster_says_so() -> Result<()
     offer(&mut client, "1\n");
     ensure!(sql::error_of(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE d.t").await? == 4166);
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await? == "0");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_may_be_spelled_as_the_server_accepts() -> Result<()> {
+    let (_database, mut client) = start().await?;
+    for (table, kind, text, keys) in [
+        ("d", "DATE", "2025/03/04\n20250305\n25-3-6\n", ["2025-03-04", "2025-03-05", "2025-03-06"]),
+        ("n", "DECIMAL(6,2)", " 12.50\n1e1\n+.5\n", ["0.50", "10.00", "12.50"]),
+        ("i", "INT", " 7\n8.0\n9 \n", ["7", "8", "9"]),
+    ] {
+        client
+            .query_drop(format!("CREATE TABLE {table} (k {kind} PRIMARY KEY) SHARD BY HASH (k)"))
+            .await?;
+        load(&mut client, &format!("LOAD DATA LOCAL INFILE 'a' INTO TABLE {table}"), text).await?;
+        for key in keys {
+            let query = format!("SELECT k FROM {table} WHERE k = '{key}'");
+            ensure!(sql::value(&mut client, &query).await? == key, "{query}");
+        }
+    }
     Ok(())
 }

@@ -79,11 +79,11 @@ async fn a_procedure_that_does_not_end_is_killed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_procedure_may_what_its_caller_may() -> Result<()> {
+async fn an_invoker_procedure_has_its_callers_privileges() -> Result<()> {
     let database = start().await?;
     let mut client = database.connect(0).await?;
     let made = [
-        "CREATE PROCEDURE emptied() DELETE FROM t",
+        "CREATE PROCEDURE emptied() SQL SECURITY INVOKER DELETE FROM t",
         "CREATE PROCEDURE counted() SELECT COUNT(*) FROM t",
         "CREATE USER app IDENTIFIED BY 'secret'",
         "GRANT SELECT ON t TO app",
@@ -91,7 +91,7 @@ async fn a_procedure_may_what_its_caller_may() -> Result<()> {
     sql::run(&mut client, &made).await?;
     let options = database.options(0).user(Some("app")).pass(Some("secret"));
     let mut app = sql::connect(options).await?;
-    ensure!(sql::error_of(&mut app, "CALL counted()").await? == 1044, "EXECUTE is missing");
+    ensure!(sql::error_of(&mut app, "CALL counted()").await? == 1370, "EXECUTE is missing");
     sql::run(&mut client, &[format!("GRANT EXECUTE ON {}.* TO app", database.name)]).await?;
     let mut refused = 0;
     for _ in 0..100 {

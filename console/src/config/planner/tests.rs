@@ -29,6 +29,7 @@ fn table(name: &str, sharding: TableSharding) -> Change {
         unique_keys: Vec::new(),
         auto_increment: None,
         view: None,
+        definer: None,
     };
     Change::CreateTable { table, sharding }
 }

@@ -88,16 +88,52 @@ pub(super) const CHECKS: &[Check] = &[
             "服务器上存在集群未登记的表",
         ),
         impact: Words(
-            "Nobody reaches it through a proxy; it was made around them, or is a remainder.",
-            "无法通过代理访问；可能是绕过代理创建的，或是遗留表。",
+            "Proxies refuse statements on it, and backups omit it.",
+            "代理会拒绝访问该表，备份也不包含该表。",
         ),
         look: |facts| {
             once(facts, |server, table| {
                 let known = facts.table(&table.database, &table.name).is_some();
-                let sql = format!("SHOW CREATE TABLE {}", full(&table.database, &table.name));
+                let sql =
+                    format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&table.database));
                 let evidence = format!("{}, rows = {}", server.name(), table.rows);
-                (!known).then(|| (evidence, Fix::server(sql)))
+                (!known).then(|| (evidence, Fix::cluster(sql)))
             })
+        },
+    },
+    Check {
+        id: "collation_differs",
+        level: High,
+        title: Words(
+            "The catalog has wrong collations for a table",
+            "元数据中表的排序规则与实际不符",
+        ),
+        impact: Words(
+            "Rows may be on the wrong shard, so queries can miss them and unique keys can hold duplicates.",
+            "数据行可能位于错误的分片，导致查询遗漏或唯一键重复。",
+        ),
+        look: |facts| {
+            once(facts, |server, table| {
+                let known = facts.table(&table.database, &table.name).filter(|one| !one.moving)?;
+                let fix = Fix::cluster(format!("REPAIR TABLE {}", quoted(known)));
+                (known.collations != table.collations).then(|| (server.name(), fix))
+            })
+        },
+    },
+    Check {
+        id: "view_without_definer",
+        level: Medium,
+        title: Words("A view has no recorded definer", "视图未记录定义者"),
+        impact: Words(
+            "A privilege on the view is enough to read and change its tables, regardless of who created it.",
+            "无论由谁创建，只要拥有该视图的权限即可读写其基表。",
+        ),
+        look: |facts| {
+            let found = |view: &TableFacts| {
+                let sql = format!("ALTER DEFINER = account VIEW {} AS ...", quoted(view));
+                Found::new(name(view), "DEFINER = -", Fix::cluster(sql))
+            };
+            facts.tables.iter().filter(|table| table.lacks_definer).map(found).collect()
         },
     },
     Check {

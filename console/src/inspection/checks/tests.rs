@@ -50,6 +50,7 @@ fn server(shard: &str, id: u32, primary: bool) -> ServerFacts {
         oldest_transaction_s: Some(1),
         accounts: vec![AccountFacts { guarded: true, ..AccountFacts::default() }],
         tables: vec![ServerTable {
+            collations: 0,
             database: "shop".to_owned(),
             name: "orders".to_owned(),
             engine: "InnoDB".to_owned(),
@@ -221,6 +222,8 @@ const SERVERS: &[Case] = &[
 ];
 
 const TABLES: &[Case] = &[
+    ("collation_differs", |facts| facts.tables[0].collations = 1),
+    ("view_without_definer", |facts| facts.tables[0].lacks_definer = true),
     ("no_primary_key", |facts| facts.tables[0].primary_key = false),
     ("not_innodb", |facts| facts.servers[0].tables[0].engine = "Aria".to_owned()),
     ("numbers_end", |facts| facts.servers[0].tables[0].next_number = Some(2_000_000_000)),

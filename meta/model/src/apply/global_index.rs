@@ -6,6 +6,7 @@ use crate::{
     change::ChangeError,
     global_index::{GLOBAL_INDEXES_MAX, GlobalIndex, can_be_indexed, kept_columns},
     id::TableId,
+    key::KeyType,
     placement::Placement,
 };
 use std::sync::Arc;
@@ -41,6 +42,8 @@ impl Catalog {
             return wrong("its place is another one by now; try again");
         }
         for name in index.columns.iter().chain(&index.kept) {
+            let key_type = table.column(name).and_then(|column| KeyType::of_column(column).ok());
+            self.check_collations_supported(&table, key_type.as_slice())?;
             if !table.column(name).is_some_and(can_be_indexed) {
                 return wrong(&format!("column '{name}' is not of a type that can be in one"));
             }

@@ -38,6 +38,7 @@ fn definition(name: &str, columns: &[(&str, &str)]) -> TableDefinition {
         unique_keys: Vec::new(),
         auto_increment: None,
         view: None,
+        definer: None,
     }
 }
 

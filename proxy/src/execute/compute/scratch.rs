@@ -136,6 +136,7 @@ impl Scratch {
 
     fn filling_state(&self, strict: bool, session: &SessionState) -> Result<SessionState, Failure> {
         let mut state = SessionState::new(Names::utf8mb4(), session.database());
+        state.set_privileged(session.is_privileged());
         let mode = match strict {
             true => "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES",
             // Nobody reads the columns that are left out and have no default; and see takes_strictly.

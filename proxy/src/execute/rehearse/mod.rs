@@ -19,6 +19,7 @@ use crate::{
     error::SqlError,
     session::{
         Session,
+        computed::{read_insert_id, sets_insert_id},
         failure::{BackendFailure, Failure, server_error},
         transaction::Access,
         written::Note,
@@ -39,6 +40,8 @@ struct Rehearsed {
     forwarded: Forwarded,
     capabilities: Capabilities,
     insert_id: InsertId,
+    /// LAST_INSERT_ID() after a statement that calls LAST_INSERT_ID(expr).
+    last_insert_id: Option<u64>,
 }
 
 /// The shards that are written by one statement.
@@ -142,6 +145,10 @@ impl Session {
         // Nothing but temporary tables may be written, and a sequence.
         let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
         scratch.run(&format!("START TRANSACTION READ {access}")).await?;
+        let sets_id = sets_insert_id(run.outgoing.sql());
+        if sets_id {
+            scratch.run(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id)).await?;
+        }
         let forwarded = self.forward_rehearsed(scratch, &run).await?;
         let capabilities = scratch.connection.capabilities();
         if forwarded.end.warnings > 0 {
@@ -150,9 +157,15 @@ impl Session {
         if run.traits.assigns_variables {
             self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await?;
         }
+        let last_insert_id = match sets_id {
+            true => read_insert_id(&mut scratch.connection)
+                .await
+                .map_err(|error| scratch.failure(error))?,
+            false => None,
+        };
         scratch.prepare_to_fill(&plan.compute, &self.state).await?;
         let insert_id = self.check_ids(scratch, plan, numbered, &forwarded.end).await?;
-        Ok(Rehearsed { forwarded, capabilities, insert_id })
+        Ok(Rehearsed { forwarded, capabilities, insert_id, last_insert_id })
     }
 
     /// What the statement runs under: what the session has set, and plain numbering of rows.
@@ -195,13 +208,14 @@ impl Session {
         run: &SingleRun<'_>,
         rehearsed: Rehearsed,
     ) -> Result<(), Failure> {
-        let Rehearsed { forwarded, capabilities, insert_id } = rehearsed;
+        let Rehearsed { forwarded, capabilities, insert_id, last_insert_id } = rehearsed;
         let Forwarded { end, held, .. } = forwarded;
         if let Some(payload) = held {
             self.queue_end(capabilities, run, &end, &payload)?;
         }
         self.client.flush(&self.registration.kill).await?;
         self.note_result(insert_id, 0, &end);
+        self.values.last_insert_id = last_insert_id.unwrap_or(self.values.last_insert_id);
         Ok(())
     }
 

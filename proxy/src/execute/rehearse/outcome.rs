@@ -11,13 +11,9 @@ use super::{
     batch::{Batch, Step},
 };
 use crate::{
-    backend::PooledConnection,
     error::SqlError,
-    session::{
-        Session,
-        failure::{BackendFailure, Failure, server_error},
-        written::Note,
-    },
+    execute::stream::{next_row, open_rows},
+    session::{Session, failure::Failure, written::Note},
     state::{Names, SessionState, SqlLiteral},
 };
 use bytes::Bytes;
@@ -26,12 +22,7 @@ use shardline_router::{
     plan::{Outcome, ShardStatement, Write},
     utf8_literal,
 };
-use shardline_wire::{
-    ErrPacket, column,
-    command::Command,
-    response::{self, ERR},
-    row::TextRow,
-};
+use shardline_wire::row::TextRow;
 use std::collections::BTreeMap;
 
 /// Bytes of statements that are kept before they are sent, about.
@@ -272,45 +263,4 @@ fn owners(outcome: &Outcome, row: &Bytes) -> Result<Vec<ShardId>, SqlError> {
         }
         Some(_) | None => Err(SqlError::no_owner(&outcome.table.table)),
     }
-}
-
-/// Sends a query and reads its answer up to the first row.
-async fn open_rows(connection: &mut PooledConnection, sql: &str) -> Result<(), BackendFailure> {
-    let sql = sql.as_bytes();
-    connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
-    connection.flush().await?;
-    let head = packet(connection).await?;
-    let count = column::decode_count(&head);
-    let count = count.map_err(|error| BackendFailure::Lost(error.to_string()))?;
-    let ends = usize::from(!connection.capabilities().deprecate_eof());
-    for _ in 0..count + ends {
-        packet(connection).await?;
-    }
-    Ok(())
-}
-
-/// The next row; None is the end.
-async fn next_row(connection: &mut PooledConnection) -> Result<Option<Bytes>, BackendFailure> {
-    let payload = packet(connection).await?;
-    let capabilities = connection.capabilities();
-    if !response::ends_rows(&payload, capabilities) {
-        return Ok(Some(payload));
-    }
-    let end = response::decode_rows_end(&payload, capabilities);
-    let end = end.map_err(|error| BackendFailure::Lost(error.to_string()))?;
-    connection.response_ended(end.status);
-    Ok(None)
-}
-
-async fn packet(connection: &mut PooledConnection) -> Result<Bytes, BackendFailure> {
-    let payload = connection.wire().read_packet().await;
-    let payload = payload.map_err(|error| BackendFailure::Lost(error.to_string()))?;
-    if payload.first() != Some(&ERR) {
-        return Ok(payload);
-    }
-    connection.response_failed();
-    Err(match ErrPacket::decode(&payload) {
-        Ok(error) => BackendFailure::Told(server_error(&error)),
-        Err(error) => BackendFailure::Lost(error.to_string()),
-    })
 }

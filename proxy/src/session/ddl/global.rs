@@ -313,6 +313,7 @@ fn create_change(own: &TableName, definition: Definition, index: &GlobalIndex) -
         unique_keys,
         auto_increment,
         view: None,
+        definer: None,
     };
     Change::CreateTable { table, sharding }
 }
@@ -348,12 +349,7 @@ fn fill(
     let types = own.key_types().map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     let group = own.group(catalog).ok_or_else(|| SqlError::internal("the index has no place"))?;
     let columns: Vec<String> = index.columns.iter().map(|name| quoted(name)).collect();
-    let mut owner = "CASE".to_owned();
-    for shard in group.placement.shards() {
-        let condition = predicate::sql_of(&group.placement, &types, &columns, shard);
-        owner.push_str(&format!(" WHEN {condition} THEN {}", shard.0));
-    }
-    owner.push_str(" ELSE -1 END");
+    let owner = predicate::owner_sql(&group.placement, &types, &columns);
     let literal = |name: &String| table.column(name).map(literal_sql);
     let literals = |names: &mut dyn Iterator<Item = &String>| -> String {
         names.filter_map(literal).collect::<Vec<_>>().join(",',',")

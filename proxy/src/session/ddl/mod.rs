@@ -10,18 +10,22 @@ pub(crate) mod global;
 pub(super) mod unique;
 
 mod foreign;
+mod inherited;
 mod inverse;
 mod rehearsal;
 mod values;
 
 mod change;
+mod existing;
 pub(crate) mod outside;
+mod repair;
 mod reshard;
 pub(crate) mod sharding;
 
 use super::{
     Position, Session,
     audited::Concern,
+    diagnostics::Level,
     failure::{BackendFailure, Failure},
     schema::{self, Definition, quoted},
     settings::{is_hidden_database, is_system_database},
@@ -29,7 +33,7 @@ use super::{
 };
 use crate::{
     backend::{TextLimits, TextResult},
-    error::SqlError,
+    error::{SqlError, number},
 };
 use change::object;
 use shardline_model::{
@@ -42,7 +46,7 @@ use shardline_router::{
     plan::{Ddl, DdlKind, ShardingClause, TableName},
     rule,
 };
-use shardline_wire::OkPacket;
+use shardline_wire::{OkPacket, Status};
 use std::time::Instant;
 
 impl Session {
@@ -74,6 +78,7 @@ impl Session {
 
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
         let deadline = self.schema_deadline();
+        let mut affected_rows = 0;
         match &ddl.kind {
             DdlKind::Reshard { table, sharding, background, commented } => {
                 let background = *background;
@@ -98,6 +103,12 @@ impl Session {
                 self.drop_views(views, *if_exists, deadline).await?;
             }
             DdlKind::DropDatabase { name, .. } => {
+                let catalog = self.catalog();
+                let tables =
+                    catalog.databases.get(name).into_iter().flat_map(|one| one.tables.values());
+                affected_rows =
+                    tables.filter(|table| !catalog.is_global_index(table.id)).count() as u64;
+                drop(catalog);
                 self.change_schema(ddl, deadline).await?;
                 if self.state.database() == Some(name)
                     && !self.catalog().databases.contains_key(name)
@@ -115,8 +126,17 @@ impl Session {
                 self.make_way(ddl, table, deadline).await?;
                 self.change_schema(ddl, deadline).await?;
             }
-            DdlKind::CreateDatabase { .. }
-            | DdlKind::AlterDatabase { .. }
+            DdlKind::CreateDatabase { name, .. } => {
+                // MySQL counts a database that exists already, too.
+                affected_rows = u64::from(
+                    !self.mode.is_mariadb() || !self.catalog().databases.contains_key(name),
+                );
+                self.change_schema(ddl, deadline).await?;
+                for problem in existing::register(&self.shared, name).await {
+                    self.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
+                }
+            }
+            DdlKind::AlterDatabase { .. }
             | DdlKind::CreateTable { .. }
             | DdlKind::AlterTable { .. }
             | DdlKind::TruncateTable { .. }
@@ -129,8 +149,14 @@ impl Session {
                 self.add_global_index(table, (&key, *unique), deadline).await?;
             }
         }
-        self.values.row_count = 0;
-        self.answer_ok_at(position)
+        self.values.row_count = affected_rows as i64;
+        let (warnings, session) = (self.diagnostics.count(), std::mem::take(&mut self.tracked));
+        let mut ok = OkPacket::with_status(self.status(position));
+        if matches!(ddl.kind, DdlKind::DropDatabase { .. }) {
+            ok.status = ok.status.with(Status::DB_DROPPED);
+        }
+        self.client.queue_ok(&OkPacket { affected_rows, warnings, session, ..ok });
+        Ok(())
     }
 
     /// Drops the table that another one is to replace, as soon as nothing is wrong with the new one.
@@ -355,7 +381,7 @@ pub(super) fn full_name(table: &TableName) -> String {
     format!("{}.{}", quoted(&table.database), quoted(&table.table))
 }
 
-pub(super) fn texts(result: TextResult) -> Vec<schema::TextRow> {
+pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
     let text = |value: bytes::Bytes| String::from_utf8_lossy(&value).into_owned();
     let row =
         |row: Vec<Option<bytes::Bytes>>| row.into_iter().map(|value| value.map(text)).collect();

@@ -3,7 +3,7 @@
 
 use super::{
     change::Wanted,
-    prepare::new_database,
+    existing,
     reshard::{self, begun, check, create_job},
     sharding,
 };
@@ -33,19 +33,34 @@ const WAIT_MAX: Duration = Duration::from_secs(50);
 /// Between two looks at what is in the way.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Makes a database on all shards. One that is there stays as it is.
+/// Creates a database on all shards, and registers the tables that a shard has in it already.
 pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
     super::check_database(name)?;
+    let wanted =
+        existing::database(shared, name, format!("CREATE DATABASE {}", quoted(name)).as_bytes())
+            .await;
+    let state = SessionState::new(Names::utf8mb4(), None);
+    make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
+    for problem in existing::register(shared, name).await {
+        tracing::warn!(database = name, problem, "a table is not registered");
+    }
+    Ok(())
+}
+
+/// Makes a schema change, unless `is_done` says that another one has had its effect.
+pub(super) async fn make(
+    shared: &Arc<Shared>,
+    state: &SessionState,
+    wanted: Wanted,
+    is_done: impl Fn(&Catalog) -> bool,
+) -> Result<(), SqlError> {
     let deadline = Instant::now() + WAIT_MAX;
-    let sql = format!("CREATE DATABASE {}", quoted(name));
     let lease = shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
-    let settings = of_state(&SessionState::new(Names::utf8mb4(), None));
-    while !shared.meta.catalog().databases.contains_key(name) {
-        let wanted: Wanted = new_database(name, sql.as_bytes());
-        let new = wanted.asked_by(me, settings.clone());
+    let new = Box::new(wanted.asked_by(me, of_state(state)));
+    while !is_done(&shared.meta.catalog()) {
         let proposing = shared.schema_changes.proposing();
-        let begun = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await;
+        let begun = shared.meta.propose(Change::BeginSchemaChange(new.clone())).await;
         let proposing = begun.is_ok().then_some(proposing);
         match begun {
             Ok(applied) => {
@@ -68,7 +83,7 @@ pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<
                 return Err(SqlError::invalid_sharding(why.to_string()));
             }
             Err(error) => {
-                let operation = "the new database";
+                let operation = "the schema change";
                 return Err(SqlError::metadata_unavailable(operation, &error.to_string()));
             }
         }
@@ -92,7 +107,8 @@ pub(crate) async fn spread_anew(
         let at_rest = shared.schema_changes.at_rest.read().await;
         let catalog = shared.meta.catalog();
         if catalog.barrier.is_none() {
-            let (create, declared) = prepared(&catalog, table, &clause)?;
+            let attempt = || prepared(&catalog, table, &clause);
+            let (create, declared) = crate::collations::with_weights(shared, attempt).await?;
             // Its job waits for everybody who holds an older catalog.
             drop(catalog);
             if let TableSharding::Sharded { columns, .. } = &declared {

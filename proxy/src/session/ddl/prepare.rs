@@ -4,11 +4,12 @@
 use super::{
     NewTable,
     change::Wanted,
-    check_database, foreign, full_name, global, object,
+    check_database, existing, foreign, full_name, global, object,
     rehearsal::{self, Rehearsed},
     rename, replacement, unique, values,
 };
 use crate::{
+    collations,
     error::SqlError,
     session::{
         Session,
@@ -53,7 +54,7 @@ impl Session {
                     self.exists_already(*if_not_exists, SqlError::database_exists(name))?;
                     return Ok(Prepared::Answered);
                 }
-                new_database(name, sql)
+                existing::database(&self.shared, name, sql).await
             }
             DdlKind::AlterDatabase { name } => {
                 check_database(name)?;
@@ -125,7 +126,7 @@ impl Session {
             }
             DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
             DdlKind::CreateView { view, there, materialized, body } => {
-                return self.created_view(catalog, view, *there, *materialized, body).await;
+                return self.created_view(catalog, view, *there, *materialized, (body, sql)).await;
             }
             DdlKind::CreateTableAs { .. }
             | DdlKind::DropTables { .. }
@@ -147,7 +148,9 @@ impl Session {
         let table = wanted.table;
         let shard = first_shard(catalog)?;
         let (mut definition, keys, text) = self.rehearse_create(shard, table, sql).await?;
-        let sharding = wanted.sharding(&definition, catalog)?;
+        let sharding =
+            collations::with_weights(&self.shared, || wanted.sharding(&definition, catalog))
+                .await?;
         let sharding = foreign::beside(sharding, &keys, catalog, table);
         let mut made = of_table(table, None, sql);
         let mut over_shards = Vec::new();
@@ -175,6 +178,7 @@ impl Session {
             unique_keys,
             auto_increment,
             view: None,
+            definer: None,
         };
         let change = Change::CreateTable { table: table_definition, sharding };
         let mut after = catalog.clone();
@@ -188,6 +192,9 @@ impl Session {
             global::check_cascades(&table.table, &text)?;
             self.index_new_table(&mut made, &mut after, &new, &over_shards).await?;
         }
+        let added = after.groups.values().filter(|group| !catalog.groups.contains_key(&group.id));
+        let key_types: Vec<_> = added.flat_map(|group| group.key_types.clone()).collect();
+        collations::prepare(&self.shared, &key_types).await?;
         made.changes.extend(self.asked_number(table, auto_increment, sql));
         Ok(made)
     }

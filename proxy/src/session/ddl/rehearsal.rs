@@ -3,6 +3,7 @@
 
 use super::{
     foreign::{self, ForeignKey},
+    inherited,
     inverse::{self, Difference},
 };
 use crate::{
@@ -46,8 +47,7 @@ impl Session {
         sql: &[u8],
     ) -> Result<(Definition, Vec<ForeignKey>, String), Failure> {
         let copy = self.copy("new");
-        let retargeted = retarget(sql, self.mode, &copy, None);
-        let retargeted = retargeted.ok_or_else(|| not_found("CREATE TABLE"))?;
+        let retargeted = self.retarget_create(sql, table, &copy)?;
         let made = async |session: &mut Self| {
             session.on_shard(shard, &retargeted).await?;
             session.read_copy(shard, &copy).await
@@ -59,7 +59,12 @@ impl Session {
         let connection = self.connection(shard).await?;
         let mariadb = connection.server_version().contains("MariaDB");
         self.hold_or_release(connection);
-        let leading = self.ask_shard(shard, &foreign::leading_sql(table, mariadb)).await?;
+        // This needs PROCESS, which the account for clients' statements lacks.
+        let leading = foreign::leading_sql(table, mariadb);
+        let leading = self.shared.distributed.control.query(shard, &leading).await;
+        let leading = leading.map_err(|error| {
+            SqlError::shard_unreachable(&self.shard_name(shard), &error.to_string())
+        })?;
         keys.extend(foreign::keys(super::texts(leading)));
         let keys = keys.into_iter().map(|key| key.of_copy(&copy, table)).collect();
         Ok((definition, keys, text))
@@ -113,8 +118,7 @@ impl Session {
         query: &[u8],
     ) -> Result<String, Failure> {
         let copy = self.copy("filled");
-        let mut sql =
-            retarget(head, self.mode, &copy, None).ok_or_else(|| not_found("CREATE TABLE"))?;
+        let mut sql = self.retarget_create(head, table, &copy)?;
         super::filled::without_rows(&mut sql, query);
         let made = async |session: &mut Self| {
             session.on_shard(shard, &sql).await?;
@@ -156,6 +160,21 @@ impl Session {
         };
         let made = self.in_own_schema("VIEW", shard, &[&copy], made).await;
         made.map_err(|failure| renamed(failure, &copy, view))
+    }
+
+    /// A CREATE TABLE for the copy, with the default collation of the real table's database.
+    fn retarget_create(
+        &self,
+        sql: &[u8],
+        table: &TableName,
+        copy: &TableName,
+    ) -> Result<Vec<u8>, SqlError> {
+        let sql = retarget(sql, self.mode, copy, None).ok_or_else(|| not_found("CREATE TABLE"))?;
+        let catalog = self.catalog();
+        let database = catalog.databases.get(&table.database);
+        let inherited =
+            database.and_then(|one| inherited::with_collation(&sql, self.mode, &one.collation));
+        Ok(inherited.unwrap_or(sql))
     }
 
     fn copy(&self, kind: &str) -> TableName {

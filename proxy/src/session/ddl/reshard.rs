@@ -60,7 +60,8 @@ impl Session {
         let first = catalog.shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
         trigger::check_none(&self.shared, first, &[wanted.table], trigger::NOT_SPREAD).await?;
         let definition = self.read_definition(first, wanted.table).await?;
-        let declared = sharding::declared(wanted.sharding, &definition, catalog)?;
+        let declared = || sharding::declared(wanted.sharding, &definition, catalog);
+        let declared = crate::collations::with_weights(&self.shared, declared).await?;
         if let TableSharding::Sharded { columns, .. } = &declared {
             super::values::check_key(columns, &self.definition_text(first, wanted.table).await?)?;
         }

@@ -207,6 +207,7 @@ fn literal(part: &KeyPart, key_type: &KeyType) -> String {
             Ok(text) => format!("'{}'", text.replace('\'', "''")),
             Err(_) => predicate::literal_sql(part, key_type),
         },
+        KeyPart::Collated(_, value) => format!("'{}'", value.text.replace('\'', "''")),
         KeyPart::Integer(_) | KeyPart::Decimal(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
             predicate::literal_sql(part, key_type)
         }

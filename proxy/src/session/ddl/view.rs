@@ -14,9 +14,12 @@ use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
     declared::{TableDefinition, TableSharding},
+    definer::Definer,
     schema::SchemaTold,
+    version::ClusterVersion,
 };
 use shardline_router::{
+    definer::Clauses,
     expand,
     plan::{TableName, WhereThere},
 };
@@ -29,7 +32,7 @@ impl Session {
         view: &TableName,
         there: WhereThere,
         materialized: bool,
-        body: &str,
+        (body, sql): (&str, &[u8]),
     ) -> Result<Prepared, Failure> {
         check_database(&view.database)?;
         if !catalog.databases.contains_key(&view.database) {
@@ -59,7 +62,17 @@ impl Session {
                 "write such text in utf8mb4",
             )
         })?;
-        let change = created(view, definition, select.clone());
+        let mut clauses = Clauses::of(sql, self.mode);
+        if let (WhereThere::Needed, Some(old)) =
+            (there, before.as_ref().and_then(|old| old.definer.clone()))
+        {
+            // ALTER VIEW keeps what it does not name.
+            clauses.account.get_or_insert(old.account);
+            clauses.security.get_or_insert(old.security);
+        }
+        let definer = clauses.or_default(self.current_user());
+        let definer = (catalog.version >= ClusterVersion(3)).then_some(definer);
+        let change = created(view, definition, select.clone(), definer);
         let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
         changes.push(change);
         let mut trial = catalog.clone();
@@ -137,7 +150,12 @@ fn drop_sql(view: &TableName) -> String {
     format!("DROP VIEW IF EXISTS {}", full_name(view))
 }
 
-fn created(view: &TableName, definition: Definition, select: String) -> Change {
+pub(super) fn created(
+    view: &TableName,
+    definition: Definition,
+    select: String,
+    definer: Option<Definer>,
+) -> Change {
     let table = TableDefinition {
         database: view.database.clone(),
         name: view.table.clone(),
@@ -145,6 +163,7 @@ fn created(view: &TableName, definition: Definition, select: String) -> Change {
         unique_keys: Vec::new(),
         auto_increment: None,
         view: Some(select),
+        definer,
     };
     Change::CreateTable { table, sharding: TableSharding::Broadcast }
 }

@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// The character set that servers take files to be in when nobody says it.
-    async fn file_charset(&mut self) -> Result<String, Failure> {
+    pub(super) async fn file_charset(&mut self) -> Result<String, Failure> {
         let rows = self.ask_any(b"SELECT @@character_set_database").await?.rows;
         let name = rows.into_iter().next().and_then(|row| row.into_iter().next().flatten());
         Ok(name

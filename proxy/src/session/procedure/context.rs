@@ -8,8 +8,9 @@ use crate::{
     state::{Names, SqlLiteral},
 };
 use parking_lot::Mutex;
-use shardline_model::id::ShardId;
+use shardline_model::{definer::Definer, id::ShardId};
 use shardline_router::{
+    definer::Clauses,
     lexer::SqlMode,
     plan::TableName,
     procedure::{self, Procedure},
@@ -55,6 +56,8 @@ pub(super) struct Definition {
     mode: SqlMode,
     collation: String,
     pub(super) database_collation: String,
+    /// None if a backend account defined it, as in Shardline 0.2 and earlier.
+    pub(super) definer: Option<Definer>,
 }
 
 /// What the session had before.
@@ -64,6 +67,7 @@ pub(super) struct Before {
     mode: SqlMode,
     database: Option<String>,
     text_collation: String,
+    definer: Option<String>,
 }
 
 impl Session {
@@ -102,7 +106,9 @@ impl Session {
         let mode = self.mode.changed_to(&sql_mode).map_err(|error| {
             SqlError::not_supported(error.to_string(), "make it in another sql_mode")
         })?;
+        let clauses = Clauses::of(create.as_bytes(), mode);
         Ok(Definition {
+            definer: clauses.account.is_some().then(|| clauses.or_default("")),
             procedure: self.shared.programs.of(create.as_bytes(), mode)?,
             sql_mode,
             mode,
@@ -118,6 +124,11 @@ impl Session {
         name: &TableName,
     ) -> Result<Before, SqlError> {
         let internal = |error: &dyn std::fmt::Display| SqlError::internal(error.to_string());
+        let definer = definition.definer.as_ref().and_then(Definer::runs_as);
+        if let Some(missing) = definer.filter(|name| !self.catalog().users.contains_key(*name)) {
+            return Err(SqlError::no_such_definer(missing));
+        }
+        let definer = definer.map(str::to_owned).or_else(|| self.definer.clone());
         let names = self.state.names().clone();
         let inside = Names::new("utf8mb4", names.results(), &definition.collation);
         let inside = inside.map_err(|error| internal(&error))?;
@@ -130,6 +141,7 @@ impl Session {
         let before = Before {
             names,
             sql_mode: before,
+            definer: self.set_definer(definer),
             mode: std::mem::replace(&mut self.mode, definition.mode),
             database: self.state.database().map(str::to_owned),
             text_collation: std::mem::replace(
@@ -147,6 +159,7 @@ impl Session {
         self.state.set_names(before.names);
         self.state.set_database(before.database.as_deref());
         self.mode = before.mode;
+        self.set_definer(before.definer);
         self.text_collation = before.text_collation;
         match before.sql_mode {
             // It was kept before, so there is room for it.

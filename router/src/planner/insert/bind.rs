@@ -59,6 +59,12 @@ pub(crate) fn bind(
         }));
     }
     check_several(form)?;
+    if form.sets_id && (placed.len() > 1 || !form.indexes.is_empty()) {
+        return refused(
+            "LAST_INSERT_ID(expr) depends on the order of the rows",
+            "insert the rows one by one",
+        );
+    }
     let affected = match form.table.kind {
         TableKind::Broadcast => Affected::Copies,
         TableKind::Sharded(_) | TableKind::Single { .. } => Affected::Sum,

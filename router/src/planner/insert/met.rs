@@ -5,6 +5,7 @@ use crate::{
     bind::{column_index, same_name},
     parse::Pieces,
     route::Values,
+    splice::utf8_literal,
     touch::insert::reassigns,
 };
 use shardline_model::{
@@ -88,12 +89,18 @@ impl Met {
             if is_new || (literal == Literal::Null && column.nullable) {
                 return Some(None);
             }
-            let part = key_type.canonical(&literal, KeyUse::Store).ok()?;
-            equal.push(format!(
-                "{}={}",
-                quote_identifier(&column.name),
-                literal_sql(&part, key_type)
-            ));
+            let value = match (key_type, &literal) {
+                // The server compares it, so its weights need not be cached.
+                (KeyType::Collated(_, string), Literal::Text(text))
+                    if (text.is_ascii() || string.collation.charset() == "utf8mb4")
+                        && !text.ends_with(' ')
+                        && text.chars().count() <= string.chars_max as usize =>
+                {
+                    utf8_literal(text.as_bytes())
+                }
+                _ => literal_sql(&key_type.canonical(&literal, KeyUse::Store).ok()?, key_type),
+            };
+            equal.push(format!("{}={value}", quote_identifier(&column.name)));
         }
         Some(Some(format!("({})", equal.join(" AND "))))
     }

@@ -129,6 +129,7 @@ impl Follow {
                 {
                     return None;
                 }
+                KeyType::Collated(_, string) if !string.collation.is_utf8() => return None,
                 _ => Literal::Text(text?.into()),
             };
             key_type.canonical(&literal, KeyUse::Store).ok()

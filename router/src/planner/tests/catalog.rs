@@ -61,6 +61,7 @@ impl Builder {
             unique_keys: vec![primary],
             auto_increment: auto.then_some(0),
             view: (name == "rich").then(|| RICH.to_owned()),
+            definer: None,
             columns,
         });
     }

@@ -1,0 +1,64 @@
+//! Asks the source server for the weights of shard key values that this process cannot compute.
+
+use crate::{
+    error::{MoveError, Side},
+    session::{Endpoint, Session},
+};
+use shardline_model::{
+    key::{KeyPart, KeyType},
+    server_collation::{Input, WeightSource},
+};
+use std::collections::{BTreeSet, HashMap};
+
+/// A value of the shard key: the index of its column in the key, and its stored bytes.
+pub(crate) type StoredValue = (usize, Vec<u8>);
+/// The canonical values of stored ones.
+pub(crate) type Weighed = HashMap<StoredValue, KeyPart>;
+
+impl WeightSource for Session {
+    type Error = MoveError;
+
+    async fn row(&mut self, sql: &str) -> Result<Vec<Option<Vec<u8>>>, MoveError> {
+        let row = self.one("collation weights", sql).await?.rows.pop().unwrap_or_default();
+        Ok(row.into_iter().map(|value| value.map(Vec::from)).collect())
+    }
+}
+
+/// A connection that is opened when the first value must be weighed.
+pub(crate) struct Weigher {
+    side: Side,
+    endpoint: Endpoint,
+    types: Vec<KeyType>,
+    session: Option<Session>,
+}
+
+impl Weigher {
+    pub(crate) fn new(side: Side, endpoint: &Endpoint, types: &[KeyType]) -> Self {
+        Self { side, endpoint: endpoint.clone(), types: types.to_vec(), session: None }
+    }
+
+    pub(crate) async fn weigh(
+        &mut self,
+        values: &BTreeSet<StoredValue>,
+    ) -> Result<Weighed, MoveError> {
+        let mut weighed = Weighed::new();
+        if values.is_empty() {
+            return Ok(weighed);
+        }
+        let session = match &mut self.session {
+            Some(session) => session,
+            none => {
+                none.insert(Session::open(self.side, &self.endpoint, "SET NAMES utf8mb4").await?)
+            }
+        };
+        for (column, key_type) in self.types.iter().enumerate() {
+            let Some(collation) = key_type.server_collation() else { continue };
+            let own: Vec<&StoredValue> = values.iter().filter(|value| value.0 == column).collect();
+            let inputs: Vec<Input<'_>> = own.iter().map(|value| Input::Stored(&value.1)).collect();
+            let texts = collation.weigh(session, &inputs).await?;
+            let pairs = own.into_iter().zip(texts);
+            weighed.extend(pairs.filter_map(|(value, text)| Some((value.clone(), text?.into()))));
+        }
+        Ok(weighed)
+    }
+}

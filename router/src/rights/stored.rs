@@ -1,0 +1,155 @@
+//! Follows a statement into the views and stored functions that it uses, with MySQL's rules for
+//! definers and invokers.
+
+use super::{Asked, Need, own_needs};
+use crate::{
+    expand,
+    lexer::{SqlMode, TokenKind},
+    parse::Pieces,
+    places,
+    plan::TableName,
+    view::SessionView,
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    definer::Definer,
+    function::Uses,
+    rights::Privileges,
+};
+
+/// The privileges that change rows.
+const WRITES: Privileges = Privileges::INSERT.with(Privileges::UPDATE).with(Privileges::DELETE);
+
+/// Appends what the views and functions among `needs` need in turn. Each need is followed once, so
+/// this ends also where definitions refer to each other.
+pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog) -> Vec<Need> {
+    let base = catalog.under.as_deref().unwrap_or(catalog);
+    // LOCK TABLES needs its privilege on every table that it reaches.
+    let locks = needs.iter().any(
+        |need| matches!(need, Need::Table { privileges, .. } if privileges.has(Privileges::LOCK_TABLES)),
+    );
+    let mut next = 0;
+    while let Some(need) = needs.get(next).cloned() {
+        next += 1;
+        let (account, view, need, within) = match need {
+            Need::Nested { account, view, need } => (account, view, *need, base),
+            need => (None, None, need, catalog),
+        };
+        let (definer, view, inner) = match &need {
+            Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
+                let table = within.table(&name.database, &name.table);
+                let Some((table, definer)) =
+                    table.and_then(|one| Some((one, one.definer.clone()?)))
+                else {
+                    continue;
+                };
+                let writes = privileges.without(Privileges::ALL.without(WRITES));
+                let shows =
+                    privileges.has(Privileges::SHOW_VIEW) || privileges.has(Privileges::CREATE);
+                if shows || (writes.is_none() && !privileges.has(Privileges::SELECT)) {
+                    continue;
+                }
+                (Some(definer), view.or(Some(name.clone())), of_view(table, writes, mode, base))
+            }
+            Need::Function { name } => {
+                let Some(uses) = catalog.function(&name.database, &name.table) else { continue };
+                // Its definer needs EXECUTE on it, too.
+                let definer = uses.definer.clone();
+                (definer, view, [vec![need.clone()], of_function(uses, catalog)].concat())
+            }
+            _ => continue,
+        };
+        let account = definer.as_ref().and_then(Definer::runs_as).map(str::to_owned).or(account);
+        // The first need is that the definer exists.
+        for mut need in std::iter::once(Need::Everywhere(Privileges::NONE)).chain(inner) {
+            if let (true, Need::Table { privileges, .. }) = (locks, &mut need) {
+                *privileges = privileges.with(Privileges::LOCK_TABLES);
+            }
+            let nested =
+                Need::Nested { account: account.clone(), view: view.clone(), need: need.into() };
+            if !needs.contains(&nested) {
+                needs.push(nested);
+            }
+        }
+    }
+    needs
+}
+
+impl Asked<'_> {
+    /// What a view needs in turn when a statement uses it with `privileges`; nothing for a table.
+    fn behind_view(&self, name: &TableName, privileges: Privileges) -> Vec<Need> {
+        let used = vec![Need::Table { name: name.clone(), privileges }];
+        with_nested(used, self.view.sql_mode, self.catalog).split_off(1)
+    }
+
+    /// A multiple-table UPDATE opens each of its views for update, even one that it only reads.
+    pub(super) fn of_view_in_update(&mut self, name: &TableName) {
+        self.behind_view(name, Privileges::UPDATE).into_iter().for_each(|need| self.add(need));
+    }
+
+    /// Listing a view's columns resolves the functions that it calls.
+    pub(super) fn of_listed_view(&mut self, name: &TableName) {
+        for need in self.behind_view(name, Privileges::SELECT) {
+            if matches!(&need, Need::Nested { need, .. } if matches!(**need, Need::Function { .. }))
+            {
+                self.add(need);
+            }
+        }
+    }
+
+    /// A plan shows a view's tables, so the session's own account must be allowed to read them.
+    pub(super) fn of_explained_view(&mut self, view: &TableName) {
+        for need in self.behind_view(view, Privileges::SELECT) {
+            let Need::Nested { need, .. } = need else { continue };
+            let Need::Table { name, mut privileges } = *need else { continue };
+            if self.catalog.table(&name.database, &name.table).is_some_and(|one| one.is_view()) {
+                privileges = privileges.with(Privileges::SHOW_VIEW);
+            }
+            let need = Need::Table { name, privileges }.into();
+            self.add(Need::Nested { account: None, view: Some(view.clone()), need });
+        }
+    }
+}
+
+/// What a view's query needs, and `writes` on the tables that a change through it can reach.
+fn of_view(view: &Table, writes: Privileges, mode: SqlMode, catalog: &Catalog) -> Vec<Need> {
+    let select = expand::select(view.view.as_deref().unwrap_or_default());
+    let sql_mode = SqlMode { server_version: mode.server_version, ..SqlMode::default() };
+    let session =
+        SessionView { database: Some(&view.database), sql_mode, ..SessionView::default() };
+    let read = own_needs(select.as_bytes(), &session, catalog).ok();
+    let Some((mut needs, pieces)) = read.zip(Pieces::of(select.as_bytes(), sql_mode).ok()) else {
+        return vec![Need::Everywhere(Privileges::ALL)];
+    };
+    if !writes.is_none() {
+        let tables = places::tables(&pieces);
+        let outer = tables.iter().filter(|name| !is_in_subquery(&pieces, name.start));
+        let names = outer.filter_map(|name| places::named(&pieces, name, Some(&view.database)));
+        needs.extend(names.map(|(database, table)| Need::Table {
+            name: TableName { database, table },
+            privileges: writes,
+        }));
+    }
+    needs
+}
+
+pub(super) fn is_in_subquery(pieces: &Pieces<'_>, index: usize) -> bool {
+    (1..index).any(|open| {
+        pieces.is(open, TokenKind::LeftParen)
+            && pieces.is_any_word(open + 1, &["SELECT", "WITH"])
+            && pieces.behind_parenthesis(open) > index
+    })
+}
+
+fn of_function(uses: Uses, catalog: &Catalog) -> Vec<Need> {
+    let name = |(database, table)| TableName { database, table };
+    let tables = uses.tables.into_iter().map(name);
+    let tables = tables.map(|name| Need::Table { name, privileges: Privileges::SELECT });
+    let calls = uses.calls.into_iter().map(name).filter_map(|name| {
+        if name.table.eq_ignore_ascii_case("LOAD_FILE") {
+            return Some(Need::Everywhere(Privileges::FILE));
+        }
+        catalog.function(&name.database, &name.table).map(|_| Need::Function { name })
+    });
+    tables.chain(calls).collect()
+}

@@ -1,0 +1,91 @@
+//! Views and routines run with their definer's privileges, and the backend account has no more than
+//! clients' statements need.
+
+use anyhow::{Result, ensure};
+use shardline_tests::{Cluster, ClusterConfig, sql, up::client_options};
+
+async fn start() -> Result<(Cluster, mysql_async::Conn, mysql_async::Conn)> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut root = cluster.connect(0).await?;
+    let statements = [
+        "CREATE DATABASE bank",
+        "CREATE DATABASE own",
+        "CREATE TABLE bank.t (id INT PRIMARY KEY, v INT) SHARD BY HASH (id)",
+        "CREATE TABLE bank.secret (id INT PRIMARY KEY)",
+        "INSERT INTO bank.t VALUES (1, 1), (2, 2), (3, 3)",
+        "CREATE USER app IDENTIFIED BY 'p'",
+        "GRANT SELECT ON bank.t TO app",
+        "GRANT ALL PRIVILEGES ON own.* TO app",
+    ];
+    sql::run(&mut root, &statements).await?;
+    let options = client_options(cluster.proxies[0].port()).user(Some("app")).pass(Some("p"));
+    let app = sql::connect(options).await?;
+    Ok((cluster, root, app))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_own_view_or_routine_grants_nothing() -> Result<()> {
+    let (_cluster, mut root, mut app) = start().await?;
+    let own = [
+        "CREATE VIEW own.v AS SELECT * FROM bank.t",
+        "CREATE PROCEDURE own.p() DELETE FROM bank.t",
+        "CREATE FUNCTION own.f() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM bank.secret)",
+    ];
+    sql::run(&mut app, &own).await?;
+    ensure!(sql::value(&mut app, "SELECT COUNT(*) FROM own.v").await? == "3");
+    for (statement, error) in [
+        ("UPDATE own.v SET v = 0", 1356),
+        ("DELETE FROM own.v WHERE id = 1", 1356),
+        ("CALL own.p()", 1142),
+        ("SELECT own.f()", 1142),
+        ("CREATE DEFINER = root VIEW own.w AS SELECT 1", 1227),
+        ("CREATE DEFINER = root PROCEDURE own.q() DO 1", 1227),
+        ("SELECT LOAD_FILE('/etc/hostname')", 1227),
+    ] {
+        let found = sql::error_of(&mut app, statement).await?;
+        ensure!(found == error, "{statement}: {found}");
+    }
+    // What a DBA defines works with the DBA's privileges, unless it says INVOKER.
+    let granted = [
+        "CREATE VIEW own.theirs AS SELECT * FROM bank.secret",
+        "CREATE SQL SECURITY INVOKER VIEW own.invoked AS SELECT * FROM bank.secret",
+        "CREATE PROCEDURE own.raise() UPDATE bank.t SET v = v + 1",
+        "REVOKE SELECT ON bank.t FROM app",
+    ];
+    sql::run(&mut root, &granted).await?;
+    sql::run(&mut app, &["SELECT * FROM own.theirs", "CALL own.raise()"]).await?;
+    for view in ["own.invoked", "own.v"] {
+        ensure!(sql::error_of(&mut app, &format!("SELECT * FROM {view}")).await? == 1356, "{view}");
+    }
+    ensure!(sql::error_of(&mut root, "SELECT * FROM own.v").await? == 1356);
+    ensure!(sql::value(&mut root, "SELECT SUM(v) FROM bank.t").await? == "9");
+    let shown = sql::rows(&mut root, "SHOW CREATE VIEW own.v").await?.concat().concat();
+    ensure!(shown.contains("DEFINER=`app`@`%` SQL SECURITY DEFINER"), "{shown}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_backend_account_reaches_no_file_and_no_account() -> Result<()> {
+    let (cluster, mut root, mut app) = start().await?;
+    // The proxy does not know what this function does, so only the server can deny it.
+    sql::run(&mut root, &["CREATE FUNCTION own.f() RETURNS INT DETERMINISTIC RETURN 0"]).await?;
+    for shard in &cluster.shards {
+        let replaced = [
+            "DROP FUNCTION own.f",
+            "CREATE FUNCTION own.f() RETURNS INT READS SQL DATA SQL SECURITY INVOKER \
+             RETURN (SELECT COUNT(*) FROM mysql.db)",
+        ];
+        sql::run(&mut shard.connect().await?, &replaced).await?;
+    }
+    for _ in 0..4 {
+        // The same pooled connection serves both.
+        ensure!(sql::value(&mut root, "SELECT COUNT(*) > 0 FROM mysql.user").await? == "1");
+        ensure!(sql::error_of(&mut app, "SELECT own.f()").await? == 1142);
+    }
+    let global = "SELECT COUNT(*), SUM(file_priv = 'Y' OR super_priv = 'Y') FROM mysql.user \
+                  WHERE user LIKE 'shardline-%'";
+    let found = sql::rows(&mut cluster.shards[0].connect().await?, global).await?.concat();
+    ensure!(found[0] != "0" && found[1] == "0", "{found:?}");
+    Ok(())
+}

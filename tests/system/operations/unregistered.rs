@@ -1,0 +1,40 @@
+//! Tables that a shard's server has and the catalog does not.
+
+use super::{ends_with, json};
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "2"], None).await?;
+    let mut client = cluster.connect().await?;
+    let existing = [
+        "CREATE DATABASE old CHARACTER SET latin1",
+        "CREATE TABLE old.t (id INT AUTO_INCREMENT PRIMARY KEY, v INT)",
+        "INSERT INTO old.t (v) VALUES (1), (2), (3)",
+        "CREATE VIEW old.large AS SELECT id FROM old.t WHERE v > 1",
+    ];
+    sql::run(&mut cluster.connect_shard("s1").await?, &existing).await?;
+    for statement in [
+        "SELECT * FROM old.t",
+        "INSERT INTO old.t (v) VALUES (4)",
+        "UPDATE old.t SET v = 0",
+        "DELETE FROM old.t",
+    ] {
+        ensure!(sql::error_of(&mut client, statement).await? == 1146, "{statement}");
+    }
+    let said = ends_with(&cluster, 0, &["backup", "create"]).await?;
+    ensure!(said.contains("warning") && said.contains("old.t"), "{said}");
+
+    sql::run(&mut client, &["CREATE DATABASE IF NOT EXISTS old"]).await?;
+    ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+    sql::run(&mut client, &["INSERT INTO old.t (v) VALUES (4)"]).await?;
+    for _ in 0..6 {
+        let mut client = cluster.connect().await?;
+        ensure!(sql::value(&mut client, "SELECT SUM(id) FROM old.t").await? == "10");
+        ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM old.large").await? == "3");
+    }
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    ensure!(backup["rows"] == 4 && backup["omitted"] == serde_json::json!([]), "{backup}");
+    cluster.stop().await
+}
