@@ -310,3 +310,18 @@ async fn locking_statements_open_no_snapshot_on_mysql() -> Result<()> {
     locking_statements_open_no_snapshot(Server::start_of(programs, tuning, 1, Vec::new()).await?)
         .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_that_was_released_after_the_snapshot_can_be_taken() -> Result<()> {
+    let (server, mut client) = server().await?;
+    let mut other = server.connect().await?;
+    let version = run::value(&mut client, "SELECT VERSION()").await?;
+    let begin =
+        ["SET innodb_snapshot_isolation = ON", "START TRANSACTION WITH CONSISTENT SNAPSHOT"];
+    run::run(&mut client, &begin).await?;
+    assert_eq!(send(&mut other, &sql::prepare(names(1), 7, None, &locks("1"), &[])).await, None);
+    other.query_drop("DELETE FROM _shardline.rlock").await?;
+    let packet = sql::prepare(names(2), 7, None, &locks("1"), &[]).for_server(&version);
+    assert_eq!(send(&mut client, &packet).await, None);
+    Ok(())
+}

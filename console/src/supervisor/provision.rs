@@ -160,7 +160,8 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
     let roles: Vec<String> =
         source.texts(roles).await?.concat().iter().map(|role| quoted(role)).collect();
     for role in &roles {
-        target.order(&format!("CREATE ROLE IF NOT EXISTS {role}")).await?;
+        // Only a role's administrator may grant it, and its creator is one.
+        target.order(&format!("CREATE OR REPLACE ROLE {role}")).await?;
     }
     for role in &roles {
         for sql in source.texts(&format!("SHOW GRANTS FOR {role}")).await?.concat() {
@@ -178,12 +179,13 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
             target.order(&sql).await?;
         }
     }
-    let admins = "SELECT role, user, host FROM mysql.roles_mapping \
-                  WHERE admin_option = 'Y' AND host <> '' LIMIT 10000";
-    for row in source.texts(admins).await? {
-        let [role, user, host] = row.as_slice() else { continue };
+    let holders = "SELECT role, user, host, admin_option FROM mysql.roles_mapping \
+                   WHERE host <> '' LIMIT 10000";
+    for row in source.texts(holders).await? {
+        let [role, user, host, is_admin] = row.as_slice() else { continue };
         let (role, user, host) = (quoted(role), quoted(user), quoted(host));
-        target.order(&format!("GRANT {role} TO {user}@{host} WITH ADMIN OPTION")).await?;
+        let option = if is_admin == "Y" { " WITH ADMIN OPTION" } else { "" };
+        target.order(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
     }
     Ok(())
 }

@@ -90,6 +90,17 @@ pub const OPEN_HANDLE: &str = "HANDLER _shardline.rlock OPEN AS shardline_rlock"
 /// Beyond, one query is cheaper than a read for each key.
 const HANDLE_READS_MAX: usize = 6;
 
+const INSERT_LOCKS: &str = "INSERT INTO _shardline.rlock (lock_key, xid) VALUES ";
+
+/// Whether a server has the variable `innodb_snapshot_isolation`.
+fn has_snapshot_isolation(server_version: &str) -> bool {
+    let version = shardline_router::lexer::SqlMode::of_server(server_version).server_version;
+    matches!(
+        version,
+        100_618..100_700 | 101_108..101_200 | 110_006..110_100 | 110_105..110_200 | 110_204..110_300 | 110_402..
+    )
+}
+
 /// One COM_QUERY of several statements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packet {
@@ -148,6 +159,18 @@ impl Packet {
         }
     }
 
+    /// Exempts its lock rows from MariaDB's `innodb_snapshot_isolation`, under which inserting one
+    /// that was released after the client's snapshot fails with error 1020.
+    #[must_use]
+    pub fn for_server(mut self, server_version: &str) -> Self {
+        if has_snapshot_isolation(server_version)
+            && let Some(at) = self.sql.find(INSERT_LOCKS)
+        {
+            self.sql.insert_str(at, "SET STATEMENT innodb_snapshot_isolation = OFF FOR ");
+        }
+        self
+    }
+
     /// Whether [`OPEN_HANDLE`] must have run on the connection.
     pub fn uses_handle(&self) -> bool {
         self.uses_handle
@@ -200,7 +223,7 @@ pub fn prepare(
     let mut packet = looking(check);
     if !locks.is_empty() {
         let xid = hex(&names.xid.to_bytes());
-        let mut sql = "INSERT INTO _shardline.rlock (lock_key, xid) VALUES ".to_owned();
+        let mut sql = INSERT_LOCKS.to_owned();
         for (at, key) in locks.keys().enumerate() {
             let comma = if at == 0 { "" } else { ", " };
             let _ = write!(sql, "{comma}({}, {xid})", hex(&key.0));

@@ -60,15 +60,21 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
             _ => continue,
         };
         let account = definer.as_ref().and_then(Definer::runs_as).map(str::to_owned).or(account);
+        let is_function = matches!(need, Need::Function { .. });
         // The first need is that the definer exists.
         for mut need in std::iter::once(Need::Everywhere(Privileges::NONE)).chain(inner) {
             if let (true, Need::Table { privileges, .. }) = (locks, &mut need) {
                 *privileges = privileges.with(Privileges::LOCK_TABLES);
             }
-            let nested =
-                Need::Nested { account: account.clone(), view: view.clone(), need: need.into() };
-            if !needs.contains(&nested) {
-                needs.push(nested);
+            // MariaDB locks a function's tables with the privileges of the session.
+            let by_session =
+                (locks && is_function && matches!(need, Need::Table { .. })).then_some(None);
+            for account in std::iter::once(account.clone()).chain(by_session) {
+                let nested =
+                    Need::Nested { account, view: view.clone(), need: need.clone().into() };
+                if !needs.contains(&nested) {
+                    needs.push(nested);
+                }
             }
         }
     }
@@ -87,12 +93,14 @@ impl Asked<'_> {
         self.behind_view(name, Privileges::UPDATE).into_iter().for_each(|need| self.add(need));
     }
 
-    /// Listing a view's columns resolves the functions that it calls.
+    /// Listing a view's columns resolves the functions that it calls, also for the session's account.
     pub(super) fn of_listed_view(&mut self, name: &TableName) {
-        for need in self.behind_view(name, Privileges::SELECT) {
-            if matches!(&need, Need::Nested { need, .. } if matches!(**need, Need::Function { .. }))
+        for nested in self.behind_view(name, Privileges::SELECT) {
+            if let Need::Nested { need, .. } = &nested
+                && matches!(**need, Need::Function { .. })
             {
-                self.add(need);
+                self.add(Need::clone(need));
+                self.add(nested);
             }
         }
     }

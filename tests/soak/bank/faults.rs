@@ -184,8 +184,9 @@ fn every_fault_point_of_the_proxy_is_known() -> Result<()> {
             }
             let quoted = text.split('"').skip(1).step_by(2);
             found.extend(quoted.filter(|name| is_name(name)).map(str::to_owned));
-            // Where the name is not in the call, it is not far.
-            let named = text.split('"').filter(|name| is_name(name)).count();
+            // Where the name is not in the call, it is not far. `system::events` uses the last one.
+            let is_point = |name: &&str| is_name(name) || *name == "statistics.point";
+            let named = text.split('"').filter(is_point).count();
             ensure!(named >= calls, "a fault point has a name that is not seen here");
         }
     }

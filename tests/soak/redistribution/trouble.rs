@@ -113,10 +113,12 @@ async fn a_full_disk_is_waited_for() -> Result<()> {
         sql::run(&mut client, &[&format!("INSERT INTO d.big VALUES {rows}")]).await?;
     }
     let mut target = world.cluster.shards[2].connect().await?;
-    let filler = "CREATE TABLE test.filler (pad LONGBLOB NOT NULL) ENGINE=InnoDB";
+    // Not a BLOB: MariaDB 11.8 does not answer when the pages of one find no room.
+    let filler = "CREATE TABLE test.filler (pad VARBINARY(7000) NOT NULL) ENGINE=InnoDB";
     sql::run(&mut target, &["CREATE DATABASE IF NOT EXISTS test", filler]).await?;
     // Less than a megabyte is left: enough to begin with, not for the rows.
-    let fill = format!("INSERT INTO test.filler VALUES (REPEAT('x', {}))", 1 << 20);
+    let rows = ["(REPEAT('x', 7000))"; 128].join(", ");
+    let fill = format!("INSERT INTO test.filler VALUES {rows}");
     let mut inserted = 0;
     while sql::run(&mut target, &[&fill]).await.is_ok() {
         inserted += 1;

@@ -114,6 +114,10 @@ fn columns(statement: &Statement, a: &[Shape], b: &[Shape]) -> Option<String> {
 /// literals, without the length and sign that these have.
 fn loosened(statement: &Statement, shape: &Shape) -> Shape {
     let mut shape = shape.clone();
+    // MariaDB 11.8 reports uca1400_ai_ci as utf8mb4_unicode_ci; the proxy's own results say general_ci.
+    if shape.charset == 224 {
+        shape.charset = 45;
+    }
     shape.flags &= ColumnFlags::UNSIGNED_FLAG
         | ColumnFlags::ENUM_FLAG
         | ColumnFlags::SET_FLAG

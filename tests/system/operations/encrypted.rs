@@ -41,6 +41,7 @@ async fn a_rebalance_reads_an_encrypted_binlog() -> Result<()> {
     sql::run(&mut own, &["FLUSH BINARY LOGS"]).await?;
     sql::run(&mut client, &["UPDATE t SET v = 1"]).await?;
     ends_with(&cluster, 0, &["rebalance", "rollback", &job["id"].to_string(), "--yes"]).await?;
+    ends_with(&cluster, 0, &["job", "wait", &job["id"].to_string()]).await?;
     ends_with(&cluster, 0, &["shard", "remove", "s2", "--yes"]).await?;
     ensure!(sql::value(&mut client, "SELECT SUM(v) FROM t").await? == "200");
     ensure!(check(&cluster, "d", &["t"]).await? == [200]);
