@@ -18,7 +18,7 @@ pub enum RestoreCommand {
     Query(String),
 }
 
-/// What must be sent, in this order, before a statement; at most five commands.
+/// What must be sent, in this order, before a statement; at most six commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
     /// The commands.
@@ -38,16 +38,20 @@ impl Restore {
         role: &str,
         applied: &SessionState,
         wanted: &SessionState,
+        is_mariadb: bool,
     ) {
-        match (applied.is_privileged(), wanted.is_privileged()) {
-            (false, true) => {
-                self.commands.insert(0, RestoreCommand::Query(format!("SET ROLE {role}")))
-            }
-            (true, false) => {
-                let last = self.commands.len() - usize::from(wanted.next_transaction().is_some());
-                self.commands.insert(last, RestoreCommand::Query("SET ROLE NONE".into()));
-            }
-            (true, true) | (false, false) => {}
+        // MySQL restricts this variable, which the proxy sets for any client's copies of rows.
+        let is_restricted = |command: &RestoreCommand| {
+            !is_mariadb
+                && matches!(command, RestoreCommand::Query(sql) if sql.contains("innodb_strict_mode"))
+        };
+        let needs_role = wanted.is_privileged() || self.commands.iter().any(is_restricted);
+        if needs_role && !applied.is_privileged() {
+            self.commands.insert(0, RestoreCommand::Query(format!("SET ROLE {role}")));
+        }
+        if (needs_role || applied.is_privileged()) && !wanted.is_privileged() {
+            let last = self.commands.len() - usize::from(wanted.next_transaction().is_some());
+            self.commands.insert(last, RestoreCommand::Query("SET ROLE NONE".into()));
         }
     }
 }

@@ -16,7 +16,7 @@ const TABLES: [&str; 9] = [
     "shop.note",
     "shop.event",
     "shop.kinds",
-    "shop.empty",
+    "shop.vacant",
 ];
 
 const SCHEMA: [&str; 11] = [
@@ -39,7 +39,7 @@ const SCHEMA: [&str; 11] = [
     "CREATE TABLE kinds (id INT NOT NULL PRIMARY KEY, f FLOAT, d DOUBLE, b VARBINARY(20), l BLOB, bits BIT(10), \
      e ENUM('x','y'), s SET('p','q','r'), t TIMESTAMP(3) NULL, dt DATETIME(6), tm TIME, y YEAR, u BIGINT UNSIGNED, \
      lat VARCHAR(20) CHARACTER SET latin1, g POINT, j JSON) SHARD BY HASH (id)",
-    "CREATE TABLE empty (id INT NOT NULL PRIMARY KEY) SHARD BY HASH (id)",
+    "CREATE TABLE vacant (id INT NOT NULL PRIMARY KEY) SHARD BY HASH (id)",
 ];
 
 async fn fill(client: &mut Conn) -> Result<()> {
@@ -82,7 +82,7 @@ async fn fill(client: &mut Conn) -> Result<()> {
 async fn lives(target: &UpCluster, client: &mut Conn) -> Result<()> {
     let catalog = target.catalog().await?;
     let kind = |name| catalog.table("shop", name).map(|table| table.kind.clone());
-    for name in ["customer", "orders", "ledger", "branch", "event", "kinds", "empty"] {
+    for name in ["customer", "orders", "ledger", "branch", "event", "kinds", "vacant"] {
         ensure!(matches!(kind(name), Some(TableKind::Sharded(_))), "{name}: {:?}", kind(name));
     }
     ensure!(kind("country") == Some(TableKind::Broadcast), "country: {:?}", kind("country"));
@@ -110,7 +110,7 @@ async fn every_table_comes_back_onto_other_shards() -> Result<()> {
     let shown = json(&source, &["backup", "show", &id]).await?;
     ensure!(shown["state"] == "complete" && shown["tables"] == 9, "{shown}");
     // What comes later is not in it.
-    sql::run(&mut client, &["DELETE FROM shop.note", "INSERT INTO shop.empty VALUES (1)"]).await?;
+    sql::run(&mut client, &["DELETE FROM shop.note", "INSERT INTO shop.vacant VALUES (1)"]).await?;
 
     for shards in ["2", "4"] {
         let target = UpCluster::start(&["--shards", shards], None).await?;
@@ -167,7 +167,7 @@ async fn refused_twice(source: &UpCluster, id: &str, expected: &[Vec<Vec<String>
         "{refused}"
     );
     ends_with(source, 3, &["restore", "start", id, "--overwrite"]).await?;
-    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM shop.empty").await? == "1", "touched");
+    ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM shop.vacant").await? == "1", "touched");
     let agreed = ["restore", "start", id, "--overwrite", "--yes", "--timeout-s", LIMIT_S];
     ends_with(source, 0, &agreed).await?;
     ensure!(contents(&mut client, &TABLES).await? == expected, "it is not as it was");

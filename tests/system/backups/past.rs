@@ -158,7 +158,9 @@ async fn at_rest(cluster: &UpCluster) -> Result<[u64; 2]> {
         Ok(())
     })
     .await?;
-    ask("SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await
+    let gtid =
+        if shardline_tests::server::is_mysql() { "gtid_executed" } else { "gtid_binlog_pos" };
+    ask(&format!("SELECT SUBSTRING_INDEX(@@{gtid}, '-', -1)")).await
 }
 
 /// One shard was asked before a transaction, the other one when it had forgotten all about it.

@@ -2,7 +2,7 @@
 
 use super::{ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, server, sql};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()> {
@@ -21,7 +21,9 @@ async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()
         "UPDATE old.t SET v = 0",
         "DELETE FROM old.t",
     ] {
-        ensure!(sql::error_of(&mut client, statement).await? == 1146, "{statement}");
+        // MySQL reports a missing database first.
+        let error = sql::error_of(&mut client, statement).await?;
+        ensure!(error == 1146 || (error == 1049 && server::is_mysql()), "{statement}: {error}");
     }
     let said = ends_with(&cluster, 0, &["backup", "create"]).await?;
     ensure!(said.contains("warning") && said.contains("old.t"), "{said}");
