@@ -61,6 +61,9 @@ pub(crate) fn recognise(
     if tokens.kind(0) == Some(TokenKind::LeftParen) {
         return Ok(Recognised::Statement);
     }
+    if matches!(first.as_slice(), b"EXPLAIN" | b"DESCRIBE" | b"DESC" | b"SET") {
+        check_prefixes(tokens)?;
+    }
     let session = |statement| Ok(Recognised::Plan(Plan::Session(statement)));
     let reads = matches!(first.as_slice(), b"SELECT" | b"WITH");
     let own = if reads { operations::tables(tokens) } else { Vec::new() };
@@ -245,6 +248,26 @@ fn kill(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     };
     end(cursor)?;
     Ok(SessionStatement::Kill { id, query_only })
+}
+
+/// Each EXPLAIN SHARDING and SET STATEMENT reads the rest of the text again, while the outer ones keep
+/// their tokens. Without a limit, memory would grow with the square of the text's length.
+fn check_prefixes(tokens: &Tokens<'_>) -> Result<(), Refusal> {
+    const PREFIXES_MAX: usize = 16;
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let is_prefix = |at: &usize| {
+        (is_any(at + 1, &["SHARDING", "ROUTE"]) && is_any(*at, &["EXPLAIN", "DESCRIBE", "DESC"]))
+            || Cursor { tokens, index: *at }.are("SET STATEMENT")
+    };
+    match (0..tokens.len()).filter(is_prefix).nth(PREFIXES_MAX) {
+        None => Ok(()),
+        Some(_) => Err(Refusal::syntax(
+            format!(
+                "the statement has more than {PREFIXES_MAX} EXPLAIN SHARDING or SET STATEMENT prefixes"
+            ),
+            "set all variables in one SET STATEMENT",
+        )),
+    }
 }
 
 fn explain(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Recognised, Refusal> {

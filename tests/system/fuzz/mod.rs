@@ -1,7 +1,8 @@
 //! No generated statement makes one of our SQL parsers, or the planner, panic or overflow its stack.
 //!
 //! `SHARDLINE_SEED` repeats a run. `SHARDLINE_FUZZ_SECONDS` keeps it going for that long, and
-//! `SHARDLINE_FUZZ_TRACE=1` prints each statement first, which finds one that aborts the process.
+//! `SHARDLINE_FUZZ_TRACE=1` prints each statement first, which finds one that aborts the process or
+//! exhausts its memory.
 
 mod grammar;
 

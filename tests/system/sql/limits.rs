@@ -72,3 +72,17 @@ async fn a_chain_past_the_limit_is_refused_by_name() -> Result<()> {
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM t").await? == "20");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_prefixes_is_refused_by_name() -> Result<()> {
+    let database = Database::create(&[]).await?;
+    let mut client = database.connect(0).await?;
+    for prefix in
+        ["EXPLAIN SHARDING ", "DESC ROUTE ", "SET STATEMENT sort_buffer_size = 65536 FOR "]
+    {
+        let refused = client.query_drop(prefix.repeat(25_000) + "SELECT 1").await;
+        let said = refused.err().context(prefix)?.to_string();
+        ensure!(said.contains("more than 16"), "{said}");
+    }
+    Ok(())
+}
