@@ -318,12 +318,8 @@ impl BackendConnection {
         let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
         if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
-            restore.change_role(
-                role,
-                &self.applied,
-                wanted,
-                self.server_version().contains("MariaDB"),
-            );
+            let is_mariadb = self.server_version().contains("MariaDB");
+            restore.change_role(role, &self.applied, wanted, is_mariadb);
         }
         if restore.is_empty() {
             // Equal now: next time the comparison is that of two pointers.

@@ -11,6 +11,7 @@ use shardline_model::{
     roles::Held,
 };
 use shardline_router::{
+    definer::Clauses,
     plan::TableName,
     rights::{self, Need},
     template::Template,
@@ -55,6 +56,13 @@ impl Session {
     /// The account whose privileges apply: a running procedure's definer, or the session's own.
     pub(super) fn current_user(&self) -> &str {
         self.definer.as_deref().unwrap_or(&self.user)
+    }
+
+    /// The definer of a new view or routine. A restore runs as no account, so an object that its
+    /// backup has without a definer stays without one.
+    pub(super) fn definer_of(&self, clauses: Clauses) -> Option<Definer> {
+        let has_account = clauses.account.is_some() || self.current_user() != PEER_USER;
+        has_account.then(|| clauses.or_default(self.current_user()))
     }
 
     /// Runs the following statements as a procedure's definer, or as the session's account again.

@@ -45,11 +45,11 @@ impl Session {
             RoutineStatement::Create { routine, name, if_not_exists, or_replace, text, uses } => {
                 let text = sql.get(text.clone()).unwrap_or_default();
                 let verb = if *or_replace { "CREATE OR REPLACE " } else { "CREATE " };
-                let definer = Clauses::of(sql, self.mode).or_default(self.current_user());
+                let definer = self.definer_of(Clauses::of(sql, self.mode));
                 let Some(uses) = uses.as_deref() else {
                     // Servers never run a procedure, so they can keep its true definer.
-                    let create =
-                        [verb.as_bytes(), definer.clause().as_bytes(), b" ", text].concat();
+                    let clause = definer.map(|definer| definer.clause()).unwrap_or_default();
+                    let create = [verb.as_bytes(), clause.as_bytes(), b" ", text].concat();
                     self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
                         .await?;
                     self.diagnostics.remove(NO_SUCH_DEFINER);
@@ -69,7 +69,7 @@ impl Session {
                     return Err(refusal.into());
                 }
                 self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists).await?;
-                let created = Uses { definer: Some(definer), ..uses.clone() };
+                let created = Uses { definer, ..uses.clone() };
                 let existed = *if_not_exists && stays.is_some();
                 self.note_function(name, Some(if existed { &both } else { &created })).await?;
             }

@@ -70,8 +70,7 @@ impl Session {
             clauses.account.get_or_insert(old.account);
             clauses.security.get_or_insert(old.security);
         }
-        let definer = clauses.or_default(self.current_user());
-        let definer = (catalog.version >= ClusterVersion(3)).then_some(definer);
+        let definer = self.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
         let change = created(view, definition, select.clone(), definer);
         let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
         changes.push(change);
