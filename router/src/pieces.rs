@@ -5,6 +5,7 @@ use crate::{
     lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
     word::{self, Marks},
 };
+use smallvec::SmallVec;
 use sqlparser::keywords::Keyword;
 use std::{borrow::Cow, ops::Range};
 
@@ -14,7 +15,7 @@ use std::{borrow::Cow, ops::Range};
 pub(crate) struct Piece {
     pub(crate) kind: TokenKind,
     pub(crate) span: Span,
-    /// The literal's or parameter's number.
+    /// The literal's or parameter's number. For `(`, the piece after its `)`, or 0 if it has none.
     pub(crate) ordinal: u32,
     /// Whether whitespace or a comment stands before it.
     pub(crate) gap: bool,
@@ -51,7 +52,7 @@ impl<'a> Pieces<'a> {
             parameters: 0,
             marks: Marks::default(),
         };
-        let mut index = 0;
+        let (mut index, mut open) = (0, SmallVec::<[usize; 16]>::new());
         while index < tokens.len() {
             let length = literal_length(tokens, index);
             let first = tokens[index];
@@ -80,6 +81,12 @@ impl<'a> Pieces<'a> {
                 (piece.marks, piece.keyword) = (known.marks, known.keyword);
             } else if first.kind == TokenKind::SystemVariable {
                 piece.marks = Marks::CALL;
+            } else if first.kind == TokenKind::LeftParen {
+                open.push(pieces.list.len());
+            } else if first.kind == TokenKind::RightParen
+                && let Some(open) = open.pop()
+            {
+                pieces.list[open].ordinal = pieces.list.len() as u32 + 1;
             }
             pieces.marks = pieces.marks.and(piece.marks);
             pieces.list.push(piece);
@@ -164,20 +171,11 @@ impl<'a> Pieces<'a> {
     /// The piece behind the parenthesis that closes the one at `open`; the end when
     /// nothing closes it.
     pub(crate) fn behind_parenthesis(&self, open: usize) -> usize {
-        let mut depth = 0usize;
-        for index in open..self.len() {
-            match self.kind(index) {
-                Some(TokenKind::LeftParen) => depth += 1,
-                Some(TokenKind::RightParen) => {
-                    depth = depth.saturating_sub(1);
-                    if depth == 0 {
-                        return index + 1;
-                    }
-                }
-                _ => {}
-            }
+        let is_opening = |piece: &&Piece| piece.kind == TokenKind::LeftParen;
+        match self.list.get(open..).and_then(|rest| rest.iter().find(is_opening)) {
+            Some(piece) if piece.ordinal > 0 => piece.ordinal as usize,
+            _ => self.len(),
         }
-        self.len()
     }
 
     /// The parts of `range` between commas outside parentheses.
@@ -241,4 +239,22 @@ fn literal_length(tokens: &Tokens<'_>, index: usize) -> usize {
         _ => return 0,
     }
     end - index
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parentheses_are_matched_at_any_depth() {
+        let ends = |sql: &str, opens: &[usize]| {
+            let pieces = Pieces::of(sql.as_bytes(), SqlMode::default()).unwrap();
+            Vec::from_iter(opens.iter().map(|open| pieces.behind_parenthesis(*open)))
+        };
+        assert_eq!(ends("f((1), ()) + (2", &[0, 1, 2, 6, 10, 99]), [9, 9, 5, 8, 12, 12]);
+        assert_eq!(ends(") ('a' 'b') x", &[1]), [4]);
+        let deep = "(".repeat(100_000) + &")".repeat(100_000);
+        let opens = Vec::from_iter(0..100_000);
+        assert_eq!(ends(&deep, &opens), Vec::from_iter((100_001..=200_000).rev()));
+    }
 }

@@ -19,6 +19,9 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
+/// The longest column list: a FULLTEXT key has at most 32 columns, each at most `d . t . c ,`.
+const COLUMN_PIECES_MAX: usize = 4 + 32 * 6;
+
 /// One search.
 pub(crate) struct Match {
     start: usize,
@@ -34,7 +37,7 @@ impl Match {
     pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
         let is_against =
             |at: &usize| pieces.is_word(*at, "AGAINST") && pieces.is(at + 1, TokenKind::LeftParen);
-        let word = (start + 2..pieces.len()).find(is_against)?;
+        let word = (start + 2..start + COLUMN_PIECES_MAX).find(is_against)?;
         let end = pieces.behind_parenthesis(word + 1).min(pieces.len());
         let parentheses = usize::from(pieces.is(start + 1, TokenKind::LeftParen));
         let list = pieces.split_commas(start + 1 + parentheses..word - parentheses);
