@@ -338,17 +338,20 @@ impl Operations {
         self.local.get().map(|local| local.program.as_path())
     }
 
-    /// The tables of these databases, or of all, that a server has and the catalog does not.
+    /// The tables of these databases, or of all, that a server has and the catalog does not. A shard
+    /// that cannot be asked, and the tables past the limit, each get an entry that says so.
     async fn unregistered_tables(&self, databases: &[String]) -> Vec<String> {
         let sql = format!(
             "SELECT table_schema, table_name FROM information_schema.tables \
              WHERE table_type <> 'VIEW' AND table_schema NOT IN {NOT_OURS}"
         );
-        let mut found = BTreeSet::new();
+        let (mut found, mut unasked) = (BTreeSet::new(), Vec::new());
         for shard in self.catalog().shards.values() {
-            // A shard that does not answer fails the backup itself.
-            let Ok(mut server) = self.server(&shard.name, &shard.primary).await else { continue };
-            let rows = server.texts(&sql).await.unwrap_or_default();
+            let asked = async { self.server(&shard.name, &shard.primary).await?.texts(&sql).await };
+            let Ok(rows) = asked.await else {
+                unasked.push(format!("(unknown: shard {} did not list its tables)", shard.name));
+                continue;
+            };
             let catalog = self.catalog();
             for [database, table] in
                 rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok())
@@ -359,7 +362,9 @@ impl Operations {
                 }
             }
         }
-        found.into_iter().take(NAMES_MAX).collect()
+        let more = found.len().saturating_sub(NAMES_MAX);
+        let more = (more > 0).then(|| format!("(and {more} more tables)"));
+        found.into_iter().take(NAMES_MAX).chain(more).chain(unasked).collect()
     }
 
     /// Views and stored programs, as the oldest shard has them.

@@ -28,6 +28,15 @@ async fn they_are_refused_by_name_until_their_database_is_created() -> Result<()
     let said = ends_with(&cluster, 0, &["backup", "create"]).await?;
     ensure!(said.contains("warning") && said.contains("old.t"), "{said}");
 
+    let mut many = vec!["CREATE DATABASE other".to_owned()];
+    many.extend(
+        (0..202).map(|table| format!("CREATE TABLE other.t{table} (id INT) ENGINE=MEMORY")),
+    );
+    sql::run(&mut cluster.connect_shard("s2").await?, &many).await?;
+    let omitted = &json(&cluster, &["backup", "create"]).await?["omitted"];
+    ensure!(omitted[0] == "old.t" && omitted[200] == "(and 3 more tables)", "{omitted}");
+    sql::run(&mut cluster.connect_shard("s2").await?, &["DROP DATABASE other"]).await?;
+
     sql::run(&mut client, &["CREATE DATABASE IF NOT EXISTS old"]).await?;
     ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
     sql::run(&mut client, &["INSERT INTO old.t (v) VALUES (4)"]).await?;
