@@ -43,6 +43,34 @@ fn no_metadata_type_changes_without_a_new_cluster_version() {
     }
 }
 
+#[test]
+fn golden_files_of_later_cluster_versions_read_and_write_alike() {
+    type Golden = (Vec<Entry<MetaRaft>>, Vec<State>);
+    // JSON cannot show the keys of `table_locks`.
+    let walker = || {
+        Walker::binary(&[
+            ("end", "16384"),
+            ("table_locks[]", "0"),
+            ("version", "2"),
+            ("FinalizeUpgrade", "2"),
+        ])
+    };
+    for version in (ClusterVersion::FIRST.0 + 1..=ClusterVersion::CURRENT.0).map(ClusterVersion) {
+        let encode = |value: &Golden| in_version(version, || postcard::to_stdvec(value));
+        let stored = fixture::golden(&format!("metadata-{}.bin", version.0), || {
+            let mut samples = Golden::default();
+            let _ = in_version(version, || samples = (walker().samples(), walker().samples()));
+            encode(&samples).expect("of this version").expect("encoded")
+        });
+        let value: Golden = codec::decode(version, &stored).expect("decoded");
+        let recorded = fixture::golden(&format!("metadata-{}.json", version.0), || {
+            serde_json::to_vec(&value).expect("JSON")
+        });
+        fixture::assert_contains(&value, &serde_json::from_slice(&recorded).expect("JSON"));
+        assert_eq!(encode(&value).expect("of this version").expect("encoded"), stored);
+    }
+}
+
 fn check_frames<T: Message + Serialize>(name: &str) {
     let mut stream = BytesMut::from(&fixture::bytes(&format!("metadata/{name}.frames.gz"))[..]);
     for recorded in fixture::json_lines(&format!("metadata/{name}.jsonl.gz")) {

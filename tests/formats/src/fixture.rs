@@ -1,9 +1,14 @@
-//! Files that the released build `e6da92f` wrote. `record/record.sh` says how.
+//! Files that the released build `e6da92f` wrote. `record/record.sh` says how. Later
+//! versions have golden files, recorded when the version is introduced.
 
-use flate2::read::GzDecoder;
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use serde::Serialize;
 use serde_json::Value;
-use std::{fs, io::Read, path::PathBuf};
+use std::{
+    fs,
+    io::{Read, Write},
+    path::PathBuf,
+};
 
 /// Returns the path of a fixture.
 pub fn path(name: &str) -> PathBuf {
@@ -19,6 +24,22 @@ pub fn bytes(name: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     GzDecoder::new(&stored[..]).read_to_end(&mut bytes).expect("the fixture is gzip");
     bytes
+}
+
+/// Returns the golden file `fixtures/golden/NAME`. If it is missing and `UPDATE_EXPECT` is set,
+/// `record` gives its content. An existing file is never rewritten.
+///
+/// # Panics
+/// The file is missing.
+pub fn golden(name: &str, record: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    let name = format!("../golden/{name}.gz");
+    if !path(&name).exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+        encoder.write_all(&record()).expect("memory is writable");
+        fs::write(path(&name), encoder.finish().expect("memory is writable"))
+            .expect("the fixtures directory is writable");
+    }
+    bytes(&name)
 }
 
 /// Reads a fixture that has one JSON value on each line.
