@@ -242,3 +242,31 @@ async fn statements_of_the_session_take_parameters() -> Result<()> {
     ensure!(said[0] == said[1], "{:?} {:?}", said[0], said[1]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn surplus_parameters_are_ignored() -> Result<()> {
+    let (_server, _cluster, [one, cluster]) = both().await?;
+    let (seven, eight) = (7_i32.to_le_bytes(), 8_i32.to_le_bytes());
+    // After the header: the null bitmap, "types follow", the types (3 is INT) and the values.
+    let plain = [&[0, 1, 3, 0][..], &seven, &eight].concat();
+    // With query attributes a count comes first, and each type has a name.
+    let counted = [&[2, 0, 1, 3, 0, 0, 3, 0, 0][..], &seven, &eight].concat();
+    for (options, with, values) in [
+        (one, Capabilities::NONE, &plain),
+        (cluster.clone(), Capabilities::NONE, &plain),
+        (cluster, Capabilities::QUERY_ATTRIBUTES, &counted),
+    ] {
+        let capabilities = Capabilities::CLIENT.with(with);
+        let options = ConnectOptions { capabilities, database: Some("p".to_owned()), ..options };
+        let mut peer = Peer { backend: client::connect(&options).await? };
+        ensure!(peer.backend.capabilities.contains(with));
+        for sql in ["INSERT INTO t (id) VALUES (?)", "DELETE FROM t WHERE id = 7"] {
+            let id = peer.prepare(sql).await?.to_le_bytes();
+            peer.send(&[&[code::STMT_EXECUTE][..], &id, &[0, 1, 0, 0, 0], values].concat()).await?;
+            let packet = peer.read().await?;
+            ensure!(packet.first() != Some(&ERR), "{sql}: {:?}", ErrPacket::decode(&packet));
+            ensure!(OkPacket::decode(&packet, peer.backend.capabilities)?.affected_rows == 1);
+        }
+    }
+    Ok(())
+}

@@ -117,8 +117,18 @@ async fn proxies_set_one_shard_up_at_once_and_again() -> Result<()> {
     ensure!(sql::value(&mut direct, registered).await? == "1,2,3,4,5,6,7,8");
     let version = packets::SCHEMA_VERSION.to_string();
     ensure!(sql::value(&mut direct, packets::READ_VERSION).await? == version);
-    let granted = grants(&mut direct, "'shardline-1'@'localhost'").await?.concat();
-    ensure!(granted.contains("ON `%`.*") && granted.contains("USAGE ON *.*"), "{granted}");
+    // No global privilege: only those on databases, and the role.
+    let granted = grants(&mut direct, "'shardline-1'@'localhost'").await?;
+    let global = Vec::from_iter(granted.iter().filter(|grant| grant.contains(" ON *.* ")));
+    ensure!(global == ["GRANT USAGE ON *.* TO "], "{granted:#?}");
+    ensure!(granted.iter().any(|grant| grant.contains(" ON `%`.* ")), "{granted:#?}");
+    let proxy = Proxy::new(&server, true);
+    proxy.setup.begin(Incarnation(9))?;
+    let mut session = proxy.session().await?;
+    for denied in ["SELECT COUNT(*) FROM mysql.user", "SELECT 1 INTO OUTFILE 'out'"] {
+        let error = one(&mut session, denied).await.err().context(denied)?;
+        ensure!(format!("{error:#}").contains("denied"), "{denied}: {error:#}");
+    }
     Ok(())
 }
 

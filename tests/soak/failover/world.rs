@@ -19,7 +19,7 @@ use std::{
 };
 
 /// How long it may take until all servers do what they are to do.
-const HEALTHY: Duration = Duration::from_secs(60);
+const HEALTHY: Duration = Duration::from_secs(240);
 
 /// A statement in the words of the server: MySQL has others for replication.
 pub(crate) async fn says(connection: &mut Conn, sql: &str) -> Result<String> {

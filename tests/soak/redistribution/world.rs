@@ -108,6 +108,11 @@ impl World {
                 (0..IDS).map(|id| format!("({k}, {id}, {owner}, {BALANCE}, 0)")).collect();
             client.query_drop(format!("INSERT INTO account VALUES {}", rows.join(", "))).await?;
         }
+        // The first cross-shard transactions of a database have not recorded their keys, so they
+        // wait for every other one, and fail with 1213 on a slow machine. Keep that out of the runs.
+        for change in ["v + 1", "v - 1"] {
+            client.query_drop(format!("UPDATE account SET v = {change} WHERE id = 0")).await?;
+        }
         Ok(world)
     }
 

@@ -115,7 +115,7 @@ fn columns(statement: &Statement, a: &[Shape], b: &[Shape]) -> Option<String> {
 fn loosened(statement: &Statement, shape: &Shape) -> Shape {
     let mut shape = shape.clone();
     // MariaDB 11.8 reports uca1400_ai_ci as utf8mb4_unicode_ci; the proxy's own results say general_ci.
-    if shape.charset == 224 {
+    if shape.charset == 224 && std::env::var_os("SHARDLINE_TEST_SERVER").is_some() {
         shape.charset = 45;
     }
     shape.flags &= ColumnFlags::UNSIGNED_FLAG

@@ -202,6 +202,8 @@ async fn set_up(bench: &Bench) -> Result<Client> {
     let mut pair = bench.pair().await?;
     // Otherwise the server asks for SUPER to create a function.
     sql::run(&mut pair.plain, &["SET GLOBAL log_bin_trust_function_creators = ON"]).await?;
+    // Shardline grants nothing to a routine's creator.
+    sql::run(&mut pair.plain, &["SET GLOBAL automatic_sp_privileges = OFF"]).await?;
     for user in USERS.iter().chain(&["dba"]) {
         pair.both(&[&format!("CREATE USER {user}@'%' IDENTIFIED BY 'p'")]).await?;
     }
@@ -301,6 +303,6 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: usize) -> Result<()> {
     );
     ensure!(holes.is_empty(), "one server denies these:\n{}", holes.join("\n"));
     ensure!(allowed * 10 > count && denied * 10 > count, "the generator is one-sided");
-    ensure!(stricter * 4 < allowed, "Shardline denies too much");
+    ensure!(stricter * 10 < allowed, "Shardline denies too much");
     Ok(())
 }

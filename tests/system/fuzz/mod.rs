@@ -33,6 +33,8 @@ use std::{
 };
 
 const STATEMENTS: u64 = 2_000;
+/// A statement that takes longer is printed.
+const SLOW: Duration = Duration::from_secs(2);
 const COLUMNS: &str = "(id INT PRIMARY KEY, k INT NOT NULL, s VARCHAR(9), at DATE)";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,6 +89,9 @@ fn run(catalog: &Arc<Catalog>) -> Vec<String> {
         match catch_unwind(AssertUnwindSafe(|| parse(&sql, &router, catalog))) {
             Ok(is_planned) => planned += u64::from(is_planned),
             Err(_) => crashes.push(shown.clone()),
+        }
+        if started.elapsed() > SLOW {
+            println!("{:.1?} for {shown}", started.elapsed());
         }
         slowest = slowest.max((started.elapsed(), shown));
         count += 1;

@@ -163,6 +163,11 @@ async fn dumps_by_mysqldump_restore_into_a_cluster_and_into_a_server() -> Result
     dump_and_restore(&mysql_tool("mysqldump")?, &[&arguments]).await
 }
 
+fn with_bom_and_crlf(text: &[u8]) -> Vec<u8> {
+    let lines = Vec::from_iter(text.split(|byte| *byte == b'\n'));
+    ["\u{feff}".as_bytes(), &lines.join(&b"\r\n"[..])].concat()
+}
+
 /// Dumps with each list of arguments in `ways`, and restores each dump.
 async fn dump_and_restore(program: &Path, ways: &[&[&str]]) -> Result<()> {
     let source = UpCluster::start(&[], None).await?;
@@ -177,7 +182,8 @@ async fn dump_and_restore(program: &Path, ways: &[&[&str]]) -> Result<()> {
         arguments.extend(["--databases", "shop"]);
         let text = run(program, Target::of(&source), &arguments, Stdio::null()).await?;
         let dump = folder.join(format!("dump-{number}.sql"));
-        fs::write(&dump, text)?;
+        // The second dump has been through an editor on Windows.
+        fs::write(&dump, if number == 1 { with_bom_and_crlf(&text) } else { text })?;
         for to in [Target::of(&target), on_plain] {
             load(to, &dump)
                 .await
