@@ -102,7 +102,7 @@ impl Session {
         }
         let read_only = self.one(SETTINGS, "SELECT @@global.read_only").await?.text(0);
         match read_only.as_deref() {
-            Some("0" | "OFF") => Ok(()),
+            Some(value) if !shardline_wire::variable::is_on(value) => Ok(()),
             Some(_) | None => Err(MoveError::ReadOnly { side: self.side }),
         }
     }

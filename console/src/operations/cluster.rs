@@ -298,7 +298,7 @@ impl Operations {
         let mut values = row.into_iter().next().unwrap_or_default().into_iter();
         view.version = values.next();
         view.connections_max = values.next().map(|text| number(&text));
-        view.read_only = values.next().map(|text| !matches!(text.as_str(), "0" | "OFF"));
+        view.read_only = values.next().map(shardline_wire::variable::is_on);
         let status = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Threads_connected')";
         for row in server.texts(status).await? {
             match &row[..] {

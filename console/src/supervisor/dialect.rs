@@ -71,7 +71,7 @@ impl Dialect {
             Self::Mysql => ("server_uuid", "global.gtid_executed", MYSQLS_WAIT_FOR_ROOM),
         };
         self.says(
-            "SELECT CAST(@@WRITER AS CHAR), CONCAT(@@read_only) NOT IN ('0', 'OFF'), @@rpl_semi_sync_master_enabled, \
+            "SELECT CAST(@@WRITER AS CHAR), CONCAT(@@read_only), @@rpl_semi_sync_master_enabled, \
                    @@rpl_semi_sync_master_timeout, @@rpl_semi_sync_master_wait_point, \
                    @@rpl_semi_sync_master_wait_no_slave, @@HISTORY, @@rpl_semi_sync_slave_enabled, (ROOM)",
         )

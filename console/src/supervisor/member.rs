@@ -240,7 +240,7 @@ fn status_of(
     Some(Status {
         writer: Writer::parse(&state.take::<String, _>(0)?)?,
         uptime_s: counter("uptime")?,
-        read_only: state.take::<u8, _>(1)? != 0,
+        read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),
         disk_full: state.take::<u64, _>(8)? != 0,
         semi_sync: state.take::<u8, _>(2)? != 0,
         waits_for_replica: timeout >= WAIT_MIN_MS && point == "AFTER_SYNC" && alone != 0,

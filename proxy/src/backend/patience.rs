@@ -146,9 +146,6 @@ impl ShardPool {
     }
 }
 
-/// A primary's values of `read_only`, which is an enumeration from MariaDB 12.
-const WRITABLE: [&[u8]; 2] = [b"0", b"OFF"];
-
 /// Asks a server whether it is one that takes writes; why not, if not.
 pub(crate) async fn read_only(
     connection: &mut super::BackendConnection,
@@ -156,7 +153,7 @@ pub(crate) async fn read_only(
     let limits = super::TextLimits::default();
     let answer = connection.query_rows(b"SELECT @@global.read_only", limits).await?;
     let first = answer.rows.first().and_then(|row| row.first()?.as_deref());
-    let writable = first.is_some_and(|value| WRITABLE.contains(&value));
+    let writable = first.is_some_and(|value| !shardline_wire::variable::is_on(value));
     Ok((!writable).then(|| "it is read-only: it is no primary now".to_owned()))
 }
 

@@ -1,7 +1,10 @@
 //! Definitions read back from a shard's `information_schema` after a schema change, as
 //! the catalog keeps them. Pure: the queries' texts, and their rows to catalog types.
 
-use shardline_model::catalog::{Column, UniqueKey};
+use shardline_model::{
+    catalog::{Column, UniqueKey},
+    declared::TableDefinition,
+};
 use shardline_router::utf8_literal;
 
 /// One row of a text result; None is NULL.
@@ -16,6 +19,21 @@ pub(crate) struct Definition {
     pub(crate) unique_keys: Vec<UniqueKey>,
     /// Index into `columns`.
     pub(crate) auto_increment: Option<usize>,
+}
+
+impl Definition {
+    /// Declares a base table with this definition.
+    pub(crate) fn named(self, database: &str, table: &str) -> TableDefinition {
+        TableDefinition {
+            database: database.to_owned(),
+            name: table.to_owned(),
+            columns: self.columns,
+            unique_keys: self.unique_keys,
+            auto_increment: self.auto_increment,
+            view: None,
+            definer: None,
+        }
+    }
 }
 
 /// The query for a table's columns.

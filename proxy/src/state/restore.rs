@@ -41,11 +41,9 @@ impl Restore {
         is_mariadb: bool,
     ) {
         // MySQL restricts this variable, which the proxy sets for any client's copies of rows.
-        let is_restricted = |command: &RestoreCommand| {
-            !is_mariadb
-                && matches!(command, RestoreCommand::Query(sql) if sql.contains("innodb_strict_mode"))
-        };
-        let needs_role = wanted.is_privileged() || self.commands.iter().any(is_restricted);
+        let strict_mode = [applied, wanted].map(|state| state.variable("innodb_strict_mode"));
+        let needs_role =
+            wanted.is_privileged() || (!is_mariadb && strict_mode[0] != strict_mode[1]);
         if needs_role && !applied.is_privileged() {
             self.commands.insert(0, RestoreCommand::Query(format!("SET ROLE {role}")));
         }

@@ -19,6 +19,7 @@ pub mod statement;
 pub mod status;
 pub mod temporal;
 pub mod value;
+pub mod variable;
 
 pub mod relay;
 

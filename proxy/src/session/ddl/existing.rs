@@ -13,11 +13,7 @@ use crate::{
     state::{Names, SessionState, SqlLiteral},
 };
 use shardline_model::{
-    catalog::Catalog,
-    change::Change,
-    declared::{TableDefinition, TableSharding},
-    id::ShardId,
-    schema::SchemaTold,
+    catalog::Catalog, change::Change, declared::TableSharding, id::ShardId, schema::SchemaTold,
     version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
@@ -159,16 +155,7 @@ async fn owner(shared: &Shared, name: &TableName, shards: &[ShardId]) -> Result<
 }
 
 fn table_change(name: &TableName, definition: Definition, shard: ShardId) -> Change {
-    let Definition { columns, unique_keys, auto_increment } = definition;
-    let table = TableDefinition {
-        database: name.database.clone(),
-        name: name.table.clone(),
-        columns,
-        unique_keys,
-        auto_increment,
-        view: None,
-        definer: None,
-    };
+    let table = definition.named(&name.database, &name.table);
     Change::CreateTable { table, sharding: TableSharding::Single { shard: Some(shard) } }
 }
 

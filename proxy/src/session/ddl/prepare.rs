@@ -11,16 +11,12 @@ use super::{
 use crate::{
     collations,
     error::SqlError,
-    session::{
-        Session,
-        failure::Failure,
-        schema::{Definition, quoted},
-    },
+    session::{Session, failure::Failure, schema::quoted},
 };
 use shardline_model::{
     catalog::{Catalog, UniqueKey},
     change::Change,
-    declared::{TableDefinition, TableSharding},
+    declared::TableSharding,
     id::{ShardId, TableId},
     schema::{SchemaObject, SchemaTold},
 };
@@ -170,16 +166,8 @@ impl Session {
         if let TableSharding::Sharded { colocate: Some(with), .. } = &sharding {
             made.objects.insert(SchemaObject::Table(with.database.clone(), with.table.clone()));
         }
-        let Definition { columns, unique_keys, auto_increment } = definition;
-        let table_definition = TableDefinition {
-            database: table.database.clone(),
-            name: table.table.clone(),
-            columns,
-            unique_keys,
-            auto_increment,
-            view: None,
-            definer: None,
-        };
+        let auto_increment = definition.auto_increment;
+        let table_definition = definition.named(&table.database, &table.table);
         let change = Change::CreateTable { table: table_definition, sharding };
         let mut after = catalog.clone();
         let applied = after.apply(&change);
