@@ -82,3 +82,30 @@ async fn ten_thousand_prepared_statements() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_sessions_go_on_while_a_huge_statement_is_planned() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let table = "CREATE TABLE t (id INT PRIMARY KEY, v INT) SHARD BY HASH (id)";
+    sql::run(&mut client, &["CREATE DATABASE d", "USE d", table]).await?;
+    // Some of them share the worker thread of the first.
+    let mut others = Vec::new();
+    for _ in 0..8 {
+        others.push(cluster.connect(0).await?);
+    }
+    let parts = Vec::from_iter((0..10_000).map(|id| format!("SELECT v FROM t WHERE id = {id}")));
+    let explain = format!("EXPLAIN SHARDING {}", parts.join(" UNION ALL "));
+    let planning = tokio::spawn(async move { client.query_drop(explain).await });
+    let mut rounds = 0;
+    while !planning.is_finished() && rounds < 50 {
+        for other in &mut others {
+            other.ping().await?;
+        }
+        rounds += 1;
+    }
+    planning.await??;
+    ensure!(rounds == 50, "only {rounds} rounds of pings were answered meanwhile");
+    Ok(())
+}

@@ -8,7 +8,12 @@ impl Session {
     /// Nothing is run, and no numbers are taken from a sequence: those it shows are made up.
     pub(super) async fn explain(&mut self, sql: &[u8]) -> Result<Table, Failure> {
         let catalog = self.catalog_of(sql);
-        let plan = explained(&self.shared.router, sql, &self.view(), &catalog, &self.values)?;
+        let (snapshot, values) = (catalog.clone(), self.values.clone());
+        let plan = self
+            .off_worker(sql, move |router, sql, view| {
+                explained(router, sql, view, &snapshot, &values)
+            })
+            .await?;
         // Estimates tell of the rows.
         let may_read = self.check_text(sql, &catalog).is_ok();
         drop(catalog);

@@ -62,7 +62,7 @@ impl Session {
         let catalog = self.catalog_of(sql);
         let mut scratch = Scratch::new();
         let mut text = Cow::Borrowed(sql);
-        let mut template = self.template(&text, &catalog, &mut scratch);
+        let mut template = self.template(&text, &catalog, &mut scratch).await;
         if template
             .as_ref()
             .is_err_and(|error| error.number == OF_VIEW && !error.is_access_denied())

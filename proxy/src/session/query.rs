@@ -57,9 +57,9 @@ impl Session {
         if self.named_locks.is_any() {
             self.check_named_locks()?;
         }
-        let mut planned = match statement.sql.len() < large::BYTES_MIN || known.is_some() {
+        let mut planned = match statement.sql.len() < large::BYTES_MIN {
             true => self.planned(&statement, known.as_deref_mut()),
-            false => Box::pin(self.plan_large(&statement)).await,
+            false => Box::pin(self.plan_large(&statement, known.as_deref_mut())).await,
         };
         if self.is_held(&planned) {
             drop(planned);
@@ -327,13 +327,13 @@ impl Session {
     }
 
     /// The template of a text that the account may run, on one snapshot.
-    pub(super) fn template(
+    pub(super) async fn template(
         &mut self,
         sql: &[u8],
         catalog: &Arc<Catalog>,
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
-        let template = self.template_of_any(sql, catalog, scratch)?;
+        let template = self.template_off_worker(sql, catalog, scratch).await?;
         let privileged = self.check_template(&template, sql, catalog)?;
         self.state.set_privileged(privileged);
         Ok(template)
