@@ -145,7 +145,12 @@ impl<'t, 'a> Cursor<'t, 'a> {
 
     /// Goes to the next comma outside parentheses, or to the end.
     pub(crate) fn skip_to_comma(&mut self) {
-        while let Some(kind) = self.kind() {
+        self.skip_to_comma_before(self.tokens.len());
+    }
+
+    /// Goes to the next comma outside parentheses, and stops looking at token `end`.
+    pub(crate) fn skip_to_comma_before(&mut self, end: usize) {
+        while let Some(kind) = self.kind().filter(|_| self.index < end) {
             match kind {
                 TokenKind::Comma => return,
                 TokenKind::LeftParen if self.skip_parentheses() => {}

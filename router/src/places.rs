@@ -1,7 +1,7 @@
 //! Where queries name tables, and what follows such a name: told by the words around, for texts without a tree.
 
 use crate::{lexer::TokenKind, parse::Pieces};
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 /// What ends a list of tables, unless it stands in the hint of an index.
 const BEHIND_TABLES: &[&str] = &[
@@ -88,6 +88,15 @@ pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
         }
     }
     found
+}
+
+/// The identifiers at which `is_wanted` holds, in lower case.
+pub(crate) fn names_where(
+    pieces: &Pieces<'_>,
+    is_wanted: impl Fn(usize) -> bool,
+) -> BTreeSet<String> {
+    let wanted = (0..pieces.len()).filter(|at| is_wanted(*at));
+    wanted.filter_map(|at| Some(pieces.identifier(at)?.to_lowercase())).collect()
 }
 
 /// The pieces of `name` or `database.name`.

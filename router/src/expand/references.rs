@@ -132,19 +132,17 @@ pub(crate) fn references_by_words(
     database: Option<&str>,
     catalog: &Catalog,
 ) -> Option<Vec<Reference>> {
+    let common_tables = places::names_where(pieces, |at| {
+        pieces.is(at + 1 + usize::from(pieces.is_word(at + 1, "AS")), TokenKind::LeftParen)
+    });
     let mut found = Vec::new();
     for name in places::tables(pieces) {
         let named = places::named(pieces, &name, database);
         let table = named.and_then(|(database, name)| find_table(catalog, &database, &name));
         let Some(view) = table.filter(|table| table.is_view()) else { continue };
-        let is_of_with = |at: usize| {
-            pieces.identifier(at).is_some_and(|one| one.eq_ignore_ascii_case(&view.name))
-                && pieces
-                    .is(at + 1 + usize::from(pieces.is_word(at + 1, "AS")), TokenKind::LeftParen)
-        };
         if pieces.is_word(name.end, "PARTITION")
             || pieces.is_word(name.start - 1, "TABLE")
-            || (0..pieces.len()).any(is_of_with)
+            || common_tables.contains(&view.name.to_lowercase())
         {
             return None;
         }

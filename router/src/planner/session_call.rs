@@ -104,7 +104,8 @@ pub(crate) fn all(
     let is_asked = calls.iter().any(|call| call.function == SessionFunction::LastInsertId);
     let needs_variable = match is_query {
         true => {
-            functions::insert_ids(pieces).any(|start| is_asked || !is_whole_item(pieces, start))
+            let starts = Vec::from_iter(functions::insert_ids(pieces));
+            !starts.is_empty() && (is_asked || !are_whole_items(pieces, &starts))
         }
         false => functions::keeps_insert_id(pieces),
     };
@@ -137,16 +138,27 @@ fn around(pieces: &Pieces<'_>, start: usize, before: &str, behind: &str) -> Vec<
     vec![SessionCall::written(start..start + 2, before), SessionCall::written(end - 1..end, behind)]
 }
 
-/// Whether a call begins an item of SELECT or DO, so that each row evaluates it.
-fn is_whole_item(pieces: &Pieces<'_>, index: usize) -> bool {
-    let begins = index.checked_sub(1).is_some_and(|before| {
-        pieces.is(before, TokenKind::Comma) || pieces.is_any_word(before, &["SELECT", "DO"])
-    });
-    let count = |kind| (0..index).filter(|&before| pieces.is(before, kind)).count();
-    begins
-        && count(TokenKind::LeftParen) == count(TokenKind::RightParen)
-        && !(0..index).any(|before| pieces.is_any_word(before, &["FROM", "DISTINCT"]))
-        && !functions::has_into(pieces)
+/// Whether each of these calls, in ascending order, begins an item of SELECT or DO, so that each
+/// row evaluates it.
+fn are_whole_items(pieces: &Pieces<'_>, starts: &[usize]) -> bool {
+    let (mut index, mut depth) = (0, 0_isize);
+    for &start in starts {
+        while index < start {
+            if pieces.is_any_word(index, &["FROM", "DISTINCT"]) {
+                return false;
+            }
+            depth += isize::from(pieces.is(index, TokenKind::LeftParen))
+                - isize::from(pieces.is(index, TokenKind::RightParen));
+            index += 1;
+        }
+        let begins = start.checked_sub(1).is_some_and(|before| {
+            pieces.is(before, TokenKind::Comma) || pieces.is_any_word(before, &["SELECT", "DO"])
+        });
+        if !begins || depth != 0 {
+            return false;
+        }
+    }
+    !functions::has_into(pieces)
 }
 
 fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {

@@ -2,7 +2,7 @@
 //! untouched when every table that they could name is on one shard.
 
 use crate::{
-    bind::{find_table, is_built_in, same_name},
+    bind::{find_table, is_built_in},
     expand,
     lexer::TokenKind,
     parse::{NotUnderstood, Pieces},
@@ -173,15 +173,12 @@ pub(crate) fn unknown_tables(context: &Context<'_>) -> Vec<(String, String)> {
         let word = if has_columns { pieces.behind_parenthesis(at + 1) } else { at + 1 };
         pieces.is_word(word, "AS") && pieces.is(word + 1, TokenKind::LeftParen)
     };
-    let is_common_table = |name: &str| {
-        (0..pieces.len())
-            .any(|at| pieces.identifier(at).is_some_and(|one| same_name(&one, name)) && defines(at))
-    };
+    let common_tables = places::names_where(pieces, defines);
     let unknown = |place: &Range<usize>| {
         let (database, table) = places::named(pieces, place, context.view.database)?;
         let is_known = find_table(context.catalog, &database, &table).is_some()
             || is_built_in(&database, &table)
-            || (place.len() == 1 && is_common_table(&table));
+            || (place.len() == 1 && common_tables.contains(&table.to_lowercase()));
         (!is_known).then_some((database, table))
     };
     places::tables(pieces).iter().filter_map(unknown).collect()

@@ -8,6 +8,7 @@ use crate::{
     planner::shape,
     splice::{Edit, Splicer},
 };
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// What is written in another way where rows are brought to one server.
@@ -52,11 +53,15 @@ impl<'a> Editor<'a> {
         'a: 'p,
     {
         let no_escapes = self.template.mode.no_backslash_escapes;
+        // The pieces that an edit replaces: a call among them needs no edit of its own.
+        let mut covered = BTreeSet::new();
+        if !self.template.calls.is_empty() {
+            covered.extend(edits.iter().flat_map(|edit| edit.pieces.clone()));
+        }
         for call in &self.template.calls {
-            let text = call.text(self.input.session, no_escapes);
-            // An edit around the call already replaces it.
-            let covered = edits.iter().any(|e| e.pieces.contains(&call.pieces.start));
-            if !covered {
+            if !covered.contains(&call.pieces.start) {
+                covered.extend(call.pieces.clone());
+                let text = call.text(self.input.session, no_escapes);
                 edits.push(Edit { pieces: call.pieces.clone(), text });
             }
         }

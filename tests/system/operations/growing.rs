@@ -41,6 +41,10 @@ async fn the_demo_grows_by_a_shard_while_it_is_in_use() -> Result<()> {
             }
         }
     }
+    // The compute node has id 4, so s4 has id 5.
+    let explain = "EXPLAIN SHARDING SELECT COUNT(*) FROM bank.account";
+    let plan = sql::rows(&mut cluster.connect().await?, explain).await?.concat().concat();
+    ensure!(plan.contains("s4") && !plan.contains("s5"), "{plan}");
     ends_with(&cluster, 0, &["rebalance", "finish", "7", "--yes"]).await?;
     ends_with(&cluster, 0, &["job", "wait", "7", "--timeout-s", LIMIT_S]).await?;
     let job = json(&cluster, &["job", "show", "7"]).await?;

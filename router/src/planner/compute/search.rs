@@ -11,6 +11,9 @@ use crate::{
 };
 use shardline_model::predicate::quote_identifier;
 
+/// Each search becomes a column of a temporary table, and no table has more columns.
+const SEARCHES_MAX: usize = 4_096;
+
 /// One search in one table.
 #[derive(Debug)]
 pub(super) struct Search {
@@ -27,6 +30,7 @@ impl ComputeForm {
         // In the order of a union a server searches the rows of the result.
         for start in (0..shape::order_of_union(pieces).unwrap_or(pieces.len()))
             .filter(|at| pieces.is_word(*at, "MATCH"))
+            .take(SEARCHES_MAX)
         {
             // What is left as it is, the server refuses.
             self.search_at(pieces, start);
@@ -41,8 +45,10 @@ impl ComputeForm {
         let has_them = |brought: &Brought, table: &str| {
             brought.table.name == table && call.fits(&brought.table)
         };
-        let meant =
-            call.table(pieces, |table| self.tables.iter().any(|brought| has_them(brought, table)));
+        // Finding the nearest table reads the whole statement, so it is done only if there is a choice.
+        let is_open = self.tables.iter().filter(|brought| call.fits(&brought.table)).count() > 1;
+        let is_fetched = |table: &str| self.tables.iter().any(|brought| has_them(brought, table));
+        let meant = is_open.then(|| call.table(pieces, is_fetched)).flatten();
         let column = format!("_shardline_match_{start}");
         let within = call.columns();
         // Where no query names the table, a change of rows does.

@@ -144,7 +144,7 @@ impl Reader<'_, '_> {
         let mut at = Cursor { tokens: self.cursor.tokens, index: all.start };
         while at.index < all.end {
             let start = at.index;
-            at.skip_to_comma();
+            at.skip_to_comma_before(all.end);
             let end = at.index.min(all.end);
             at.index = end + 1;
             let assigns = |index: &usize| {
