@@ -41,7 +41,8 @@ async fn of_mydumper_come_back() -> Result<()> {
         "CREATE TABLE plain (id INT PRIMARY KEY AUTO_INCREMENT, v JSON, b BLOB)",
         "INSERT INTO spread SELECT seq, CONCAT('é', seq) FROM seq_1_to_5000",
         "INSERT INTO plain (v, b) VALUES ('[1]', x'00ff27'), (NULL, NULL)",
-        "CREATE VIEW seen AS SELECT * FROM spread WHERE id > 10",
+        // As between two servers, a view works only where its definer exists.
+        &format!("CREATE DEFINER = {USER} VIEW seen AS SELECT * FROM spread WHERE id > 10"),
     ];
     sql::run(&mut client, &fill).await?;
     let before = seen(&mut client).await?;
