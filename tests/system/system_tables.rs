@@ -15,7 +15,9 @@ const TABLES: [&str; 7] = [
     "INSERT INTO country VALUES ('at'), ('ch'), ('de')",
 ];
 
-const QUERIES: [&str; 19] = [
+const QUERIES: [&str; 21] = [
+    "SELECT * FROM information_schema.applicable_roles",
+    "SELECT role_name FROM information_schema.enabled_roles",
     "SELECT schema_name FROM information_schema.schemata WHERE schema_name LIKE '%shard%' OR schema_name = 'd'",
     "SELECT Table_name, table_rows FROM information_schema.tables WHERE table_schema = 'd' ORDER BY 1",
     "SELECT t.TABLE_NAME n, t.TABLE_ROWS FROM INFORMATION_SCHEMA.TABLES AS t WHERE t.TABLE_SCHEMA = DATABASE() ORDER BY n",

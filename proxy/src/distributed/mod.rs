@@ -7,7 +7,7 @@ pub(crate) mod lock_waits;
 mod account;
 mod ready;
 pub use ready::unsupported_server;
-mod restricted;
+pub(crate) mod restricted;
 pub mod setup;
 pub(crate) mod steps;
 

@@ -9,7 +9,7 @@ use super::account::{Account, grant_for};
 use shardline_model::rights::{Privileges, Scope};
 
 /// What the name of the privileged role begins with.
-pub(super) const ROLE_PREFIX: &str = "shardline_privileged_";
+pub(crate) const ROLE_PREFIX: &str = "shardline_privileged_";
 /// Database privileges that only MariaDB has.
 const MARIADB_PRIVILEGES: [&str; 2] = ["DELETE HISTORY", "SHOW CREATE ROUTINE"];
 

@@ -1,7 +1,9 @@
 //! What stands for a table of `information_schema`: a derived one with the same columns. Pure.
 
 use super::named::Query;
-use crate::{registry::SessionView, session::ddl::global::PREFIX};
+use crate::{
+    distributed::restricted::ROLE_PREFIX, registry::SessionView, session::ddl::global::PREFIX,
+};
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
@@ -13,8 +15,10 @@ pub(super) const TABLES: &str = "TABLES";
 pub(super) const PARTITIONS: &str = "PARTITIONS";
 pub(super) const PROCESSLIST: &str = "PROCESSLIST";
 /// The tables that others stand for.
-pub(super) const CORRECTED: [&str; 11] = [
+pub(super) const CORRECTED: [&str; 13] = [
+    "APPLICABLE_ROLES",
     "COLUMNS",
+    "ENABLED_ROLES",
     "GLOBAL_STATUS",
     "KEY_COLUMN_USAGE",
     PARTITIONS,
@@ -74,6 +78,9 @@ impl StandIn<'_> {
             "SCHEMATA" => format!(" WHERE t.SCHEMA_NAME <> '{OWN_SCHEMA}'"),
             "TRIGGERS" => format!(" WHERE t.TRIGGER_SCHEMA <> '{OWN_SCHEMA}'"),
             "GLOBAL_STATUS" | "SESSION_STATUS" => String::new(),
+            // Without a role, MariaDB has one row with NULL.
+            "ENABLED_ROLES" if self.mariadb => String::new(),
+            "APPLICABLE_ROLES" | "ENABLED_ROLES" => format!(" WHERE NOT {}", is_backend_role()),
             // The server's own connections are none of the cluster's sessions.
             PROCESSLIST => " WHERE FALSE".to_owned(),
             _ => {
@@ -119,6 +126,7 @@ impl StandIn<'_> {
             (_, figure) if FIGURES.contains(&figure) && !self.figures.is_empty() => {
                 format!("IF(f.n IS NULL, {plain}, f.{figure})")
             }
+            ("ENABLED_ROLES", "ROLE_NAME") => format!("IF({}, NULL, {plain})", is_backend_role()),
             ("STATISTICS", "NON_UNIQUE") => {
                 let keys = self.unique().map(|(of, index)| [&of.database, &of.name, &index.name]);
                 when("TABLE_SCHEMA, t.TABLE_NAME, t.INDEX_NAME", keys, "0", plain)
@@ -136,6 +144,11 @@ impl StandIn<'_> {
             _ => plain,
         }
     }
+}
+
+/// The condition that row `t` names the role of the backend account, which is no client's.
+fn is_backend_role() -> String {
+    format!("(LEFT(t.ROLE_NAME, {}) = '{ROLE_PREFIX}')", ROLE_PREFIX.len())
 }
 
 /// What tells the rows `t` of TABLES or PARTITIONS apart within their schema: the table's name comes first.
