@@ -6,7 +6,7 @@ use super::{
     member::{Member, MemberError, ORDER_MAX, PAUSE, quoted},
 };
 use shardline_model::catalog::ServerAddress;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// What MariaDB's replicas have heard.
 const HEARTBEATS: &str = "SELECT variable_value FROM information_schema.global_status \
@@ -14,6 +14,9 @@ const HEARTBEATS: &str = "SELECT variable_value FROM information_schema.global_s
 /// A replica that goes on from a place, on MySQL: its primary has begun to send.
 const SENT_FROM_A_PLACE: &str = "SELECT id FROM information_schema.processlist \
      WHERE command = 'Binlog Dump' AND state LIKE '%binlog%'";
+/// An applier whose position stays the same for this long waits for the rest of a transaction.
+/// MySQL's parallel applier updates its position every 300 ms.
+const APPLIER_STALL: Duration = Duration::from_secs(1);
 
 impl Claim {
     /// A replica acknowledges from now on, or does not any more. It applies first what it has received: a receiver that
@@ -60,15 +63,39 @@ impl Claim {
                 }
             }
         }
+        self.stop_between_transactions().await?;
+        self.order_of_its_own("STOP SLAVE").await?;
+        self.order(&format!("{change} {}", dialect.by_gtid())).await
+    }
+
+    /// Stops receiving, and waits until everything received is applied. The receiver may stop inside
+    /// a transaction, which the applier can neither finish nor, for a minute on MySQL, abandon. So
+    /// when the applier stands still, the receiver runs again until more has arrived.
+    async fn stop_between_transactions(&mut self) -> Result<(), MemberError> {
+        let deadline = Instant::now() + ORDER_MAX * 4;
         self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
-        while self.place_received().await? != self.place_applied().await? {
+        let (mut last_applied, mut progressed) = (self.place_applied().await?, Instant::now());
+        loop {
+            let (received, applied) = (self.place_received().await?, self.place_applied().await?);
+            if received == applied {
+                return Ok(());
+            }
             if Instant::now() >= deadline {
                 return Err(self.error("it does not apply what it has received"));
             }
+            if applied != last_applied {
+                (last_applied, progressed) = (applied, Instant::now());
+            } else if progressed.elapsed() >= APPLIER_STALL {
+                self.order_of_its_own("START SLAVE IO_THREAD").await?;
+                let until = Instant::now() + APPLIER_STALL;
+                while Instant::now() < until && self.place_received().await? == received {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
+                progressed = Instant::now();
+            }
             tokio::time::sleep(PAUSE).await;
         }
-        self.order_of_its_own("STOP SLAVE").await?;
-        self.order(&format!("{change} {}", dialect.by_gtid())).await
     }
 
     /// Waits until something has come from a place: that comes after the acknowledgement.
