@@ -338,3 +338,35 @@ async fn statements_on_all_rows_wait_for_each_other() -> Result<()> {
     ensure!(total == ACCOUNTS * (100 + added), "{total}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_autocommit_write_is_retried_when_a_server_makes_it_the_victim() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let (mut client, mut direct) = (cluster.connect(0).await?, cluster.shards[0].connect().await?);
+    let schema = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v INT) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (1000) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "INSERT INTO d.t VALUES (1, 0), (2, 0), (1000, 0)",
+    ];
+    run::run(&mut client, &schema).await?;
+    // InnoDB spares the transaction that has written more.
+    let rows = Vec::from_iter((100..600).map(|id| format!("({id}, 0)"))).join(", ");
+    let insert = format!("INSERT INTO d.t VALUES {rows}");
+    run::run(&mut direct, &["BEGIN", &insert, "UPDATE d.t SET v = v + 10 WHERE id = 2"]).await?;
+    let update = tokio::spawn(async move {
+        client.query_drop("UPDATE d.t SET v = v + 1").await.map(|()| client)
+    });
+    wait::until("the update waits for row 2", timing::HANG, || async {
+        let waits = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
+        let waits = run::rows(&mut cluster.shards[0].connect().await?, waits).await?;
+        ensure!(waits[0][1] != "0");
+        Ok(())
+    })
+    .await?;
+    run::run(&mut direct, &["UPDATE d.t SET v = v + 10 WHERE id = 1", "COMMIT"]).await?;
+    let values = "SELECT v FROM d.t WHERE id IN (1, 2, 1000) ORDER BY id";
+    ensure!(run::rows(&mut update.await??, values).await?.concat() == ["11", "11", "1"]);
+    Ok(())
+}

@@ -101,7 +101,9 @@ impl Session {
             let left_nothing = match &done {
                 _ if self.diagnostics.has(number::INCOMPLETE_ROLLBACK) => false,
                 Err(Failure::Sql(error)) => {
+                    // On MySQL a move waits for row locks, and can make a client the deadlock victim.
                     error.leaves_nothing()
+                        || (error.number == number::LOCK_DEADLOCK && error.is_from_server())
                         || (is_victim && error.number == number::QUERY_INTERRUPTED)
                 }
                 _ => false,
