@@ -52,9 +52,13 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
     // A write that no replica acknowledges: nobody is told that it was done.
     let replicas = [other(&world, 1).await?, other(&world, 2).await?];
     for replica in &replicas {
-        let mut connection = world.connect(replica).await?;
-        let stop = says(&mut connection, "STOP SLAVE IO_THREAD").await?;
-        sql::run(&mut connection, &[stop]).await?;
+        // While the supervisor restarts replication on a server, it disconnects the clients there.
+        wait::until("its receiver is stopped", PATIENCE, || async {
+            let mut connection = world.connect(replica).await?;
+            let stop = says(&mut connection, "STOP SLAVE IO_THREAD").await?;
+            sql::run(&mut connection, &[stop]).await
+        })
+        .await?;
     }
     let mut connection = world.connect(&primary).await?;
     let lonely = tokio::spawn(async move {
@@ -68,14 +72,16 @@ async fn a_server_with_writes_of_its_own_is_made_anew() -> Result<()> {
     })
     .await?;
     let replica = &replicas[0];
-    let mut connection = world.connect(replica).await?;
-    let stop = says(&mut connection, "STOP SLAVE").await?;
-    let open = match stop.contains("REPLICA") {
-        true => "SET GLOBAL super_read_only = OFF",
-        false => "SET GLOBAL gtid_strict_mode = OFF",
-    };
-    let own = [&stop, open, "INSERT INTO f.entry VALUES (1, 3000, 1)"];
-    sql::run(&mut connection, &own).await?;
+    wait::until("it has a write of its own", PATIENCE, || async {
+        let mut connection = world.connect(replica).await?;
+        let stop = says(&mut connection, "STOP SLAVE").await?;
+        let open = match stop.contains("REPLICA") {
+            true => "SET GLOBAL super_read_only = OFF",
+            false => "SET GLOBAL gtid_strict_mode = OFF",
+        };
+        sql::run(&mut connection, &[&stop, open, "REPLACE INTO f.entry VALUES (1, 3000, 1)"]).await
+    })
+    .await?;
     world.journal_says("was made anew").await?;
     world.healthy().await?;
     wait::until("it has all that the primary has, and nothing else", PATIENCE, || async {
