@@ -35,12 +35,17 @@ async fn drivers_end_and_steps_fail() -> Result<()> {
     mover.start(Direction::Forward).await?;
     mover.copied().await?;
     mover.drain(PATIENCE).await?;
-    wait::until("the faults have struck", PATIENCE, || async {
-        let progress = mover.progress();
-        ensure!(progress.restarts >= 3, "{progress:?}");
-        Ok(())
-    })
-    .await?;
+    // Faults that strike together cause one restart, so each of these is also injected alone.
+    for point in ["lane.begin", "lane.commit", "lane.committed", "stream.transaction"] {
+        let before = mover.progress().restarts;
+        fault::set(&format!("{point}=error@3")).map_err(anyhow::Error::msg)?;
+        wait::until(&format!("the fault at {point} has struck"), PATIENCE, || async {
+            let progress = mover.progress();
+            ensure!(progress.restarts > before, "{progress:?}");
+            Ok(())
+        })
+        .await?;
+    }
     fault::set("").map_err(anyhow::Error::msg)?;
     writers.stop().await?;
     mover.drain(PATIENCE).await?;
