@@ -157,6 +157,8 @@ pub struct ResponseTracker {
 
 impl ResponseTracker {
     /// A tracker of the response to `request` on a connection with `capabilities`.
+    // The quick release profile does not inline a function with a frame this large by itself.
+    #[inline(always)]
     pub fn new(request: Request, capabilities: Capabilities, end_packet: EndPacket) -> Self {
         let due = match request {
             Request::Query | Request::Simple => Due::Head,
