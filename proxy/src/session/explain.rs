@@ -2,20 +2,25 @@
 
 use super::{Session, answer::Table, failure::Failure, show::explained};
 use crate::execute::compute::expected_rows;
-use shardline_router::plan::{Fetch, TableName};
+use shardline_router::{
+    plan::{Fetch, TableName},
+    rights,
+};
 
 impl Session {
     /// Nothing is run, and no numbers are taken from a sequence: those it shows are made up.
     pub(super) async fn explain(&mut self, sql: &[u8]) -> Result<Table, Failure> {
         let catalog = self.catalog_of(sql);
         let (snapshot, values) = (catalog.clone(), self.values.clone());
-        let plan = self
+        let is_checked = !self.needs_no_check(&catalog);
+        let (plan, needs) = self
             .off_worker(sql, move |router, sql, view| {
-                explained(router, sql, view, &snapshot, &values)
+                let plan = explained(router, sql, view, &snapshot, &values)?;
+                Ok((plan, is_checked.then(|| rights::needs(sql, view, &snapshot))))
             })
             .await?;
-        // Estimates tell of the rows.
-        let may_read = self.check_text(sql, &catalog).is_ok();
+        // Row estimates reveal data, so they need the statement's privileges.
+        let may_read = self.check_resolved(needs, &catalog).is_ok();
         drop(catalog);
         let mut table = Table::of_text(&["Plan"]);
         plan.lines.into_iter().for_each(|line| table.push([Some(line)]));

@@ -12,7 +12,7 @@ use shardline_model::{
 };
 use shardline_router::{
     definer::Clauses,
-    plan::TableName,
+    plan::{Refusal, TableName},
     rights::{self, Need},
     template::Template,
 };
@@ -38,7 +38,7 @@ impl Session {
         }
     }
 
-    fn needs_no_check(&self, catalog: &Catalog) -> bool {
+    pub(super) fn needs_no_check(&self, catalog: &Catalog) -> bool {
         self.rights(catalog).is_all() && !self.shared.limited_definers.exist(catalog)
     }
 
@@ -111,12 +111,23 @@ impl Session {
 
     /// Checks a text that has no template, and chooses the backend role for it.
     pub(super) fn check_text(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), SqlError> {
-        let privileged = self.needs_no_check(catalog)
-            || match rights::needs(sql, &self.view(), catalog) {
-                Ok(needs) => self.check_statement(&needs, catalog)?,
-                Err(_) if self.rights(catalog).is_all() => true,
-                Err(refusal) => return Err(SqlError::refused(&refusal)),
-            };
+        let is_checked = !self.needs_no_check(catalog);
+        self.check_resolved(is_checked.then(|| rights::needs(sql, &self.view(), catalog)), catalog)
+    }
+
+    /// Checks the privileges that a statement needs, and chooses the backend role for it. `None`
+    /// means that the session is exempt from checks.
+    pub(super) fn check_resolved(
+        &mut self,
+        needs: Option<Result<Vec<Need>, Refusal>>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let privileged = match needs {
+            None => true,
+            Some(Ok(needs)) => self.check_statement(&needs, catalog)?,
+            Some(Err(_)) if self.rights(catalog).is_all() => true,
+            Some(Err(refusal)) => return Err(SqlError::refused(&refusal)),
+        };
         self.state.set_privileged(privileged);
         Ok(())
     }
