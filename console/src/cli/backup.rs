@@ -176,8 +176,9 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
     print(&done, arguments.api.output)?;
     if !done.omitted.is_empty() {
         eprintln!(
-            "warning: the backup lacks tables that the cluster has not registered: {}\n  \
-             hint: run CREATE DATABASE IF NOT EXISTS for their database, then take another backup",
+            "warning: the backup omits tables that the cluster has not registered: {}\n  \
+             hint: register them with CREATE DATABASE IF NOT EXISTS, check that every shard is \
+             reachable, then take another backup",
             done.omitted.join(", ")
         );
     }
