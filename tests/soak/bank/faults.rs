@@ -127,7 +127,9 @@ impl Hits {
 /// there happens before.
 pub(crate) fn plan(point: &'static str, random: &mut Random) -> String {
     let mut plan = provoked(point);
-    let first = random.between(1, 4);
+    // A proxy lives for seconds, and on a slow server it may reach a rare point only once.
+    let is_rare = ["commit.reader", "settle.after_fence"].contains(&point);
+    let first = random.between(1, 4).min(if is_rare { 1 } else { 4 });
     // Some pauses outlast a scan, so that others act meanwhile, and some what a commit waits.
     let pause_ms = [40, 300, 300, 2_700, 5_500][random.below(5) as usize];
     for (arrival, what) in

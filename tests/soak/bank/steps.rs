@@ -81,7 +81,7 @@ impl Steps {
                 steps.add(format!("DELETE FROM bank.journal WHERE id = {id}"));
                 steps.add(insert(&[journal(1)]));
             }
-            3 => {
+            3 | 6 => {
                 steps.way = "after a look at all shards";
                 for account in bank.trio(random.below(TRIOS as u64) as usize) {
                     let read = format!("SELECT balance FROM bank.account WHERE id = {account}");
