@@ -104,9 +104,10 @@ impl Hits {
     /// The point to be tried next: one of those that crashed least.
     pub(crate) fn rarest(&self, random: &mut Random, except: &[&'static str]) -> &'static str {
         let there = POINTS.iter().filter(|point| !except.contains(point));
-        let least = there.clone().map(|point| self.of(point, Action::Crash)).min();
-        let least: Vec<_> =
-            there.filter(|point| Some(self.of(point, Action::Crash)) == least).collect();
+        // Points that were never reached come first.
+        let count = |point: &&'static str| (self.all(point) > 0, self.of(point, Action::Crash));
+        let least = there.clone().map(count).min();
+        let least: Vec<_> = there.filter(|point| Some(count(point)) == least).collect();
         least[random.below(least.len() as u64) as usize]
     }
 

@@ -147,7 +147,8 @@ impl Day {
                 break;
             }
             // A slow machine gets more time for the rare ones.
-            let most = wanted * 2 + Duration::from_secs(60);
+            // Only a bound on the loop: a busy machine tries fewer points in each round.
+            let most = wanted * 2 + Duration::from_secs(480);
             ensure!(begun.elapsed() < most, "never reached: {missing:?}{}", self.hits().text());
         }
         println!("{:.0} s, {rounds} rounds, {:?}", begun.elapsed().as_secs_f32(), self.done.0);
