@@ -12,27 +12,12 @@
 #[macro_use]
 mod terminal;
 
-pub mod certificates;
 pub mod cli;
-pub mod exit;
-pub mod format;
-pub mod moment;
-pub mod ports;
 
-pub mod config;
 pub mod demo;
 pub mod deploy;
-pub mod local;
-pub mod supervisor;
 pub mod up;
 
-pub mod alarms;
-pub mod archive;
-pub mod backup;
-mod http;
+#[cfg(test)]
+mod stored_formats;
 mod traces;
-
-pub mod api;
-pub mod inspection;
-pub mod operations;
-pub mod web;

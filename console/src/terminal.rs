@@ -2,40 +2,25 @@
 //! with control characters in it cannot move the cursor or change the terminal. Code that writes
 //! escape sequences or data on purpose calls the `std::` macros.
 
+use shardline_admin::terminal::escaped;
 use std::{borrow::Cow, io::Write};
 
 macro_rules! print {
-    ($($text:tt)+) => { std::print!("{}", $crate::terminal::escaped(&format!($($text)+))) };
+    ($($text:tt)+) => { std::print!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };
 }
 
 macro_rules! println {
     () => { std::println!() };
-    ($($text:tt)+) => { std::println!("{}", $crate::terminal::escaped(&format!($($text)+))) };
+    ($($text:tt)+) => { std::println!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };
 }
 
 macro_rules! eprint {
-    ($($text:tt)+) => { std::eprint!("{}", $crate::terminal::escaped(&format!($($text)+))) };
+    ($($text:tt)+) => { std::eprint!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };
 }
 
 macro_rules! eprintln {
     () => { std::eprintln!() };
-    ($($text:tt)+) => { std::eprintln!("{}", $crate::terminal::escaped(&format!($($text)+))) };
-}
-
-/// Replaces control characters other than line ends and tab by `\u001b` and the like, which means
-/// the same inside a JSON string.
-pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
-    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
-    if !text.contains(is_unsafe) {
-        return Cow::Borrowed(text);
-    }
-    let shown = text.char_indices().map(|(at, character)| {
-        match is_unsafe(character) && !text[at..].starts_with("\r\n") {
-            true => format!("\\u{:04x}", u32::from(character)),
-            false => character.to_string(),
-        }
-    });
-    Cow::Owned(shown.collect())
+    ($($text:tt)+) => { std::eprintln!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };
 }
 
 /// Prints a line for a process that must keep running when its output is closed: `up | head -1`.

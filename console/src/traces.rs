@@ -1,9 +1,9 @@
 //! Takes the statements of traces to a collector, in OpenTelemetry's own form: OTLP over HTTP, as JSON. A statement is a
 //! span below its client's, and each shard one below the statement.
 
-use crate::{api::secret, exit::chain};
 use serde_json::{Value, json};
-use shardline_base::Shutdown;
+use shardline_admin::secret;
+use shardline_base::{Shutdown, chain};
 use shardline_meta_client::MetaClient;
 use shardline_proxy::{
     inside::Inside,
@@ -24,7 +24,7 @@ const CLIENT: u8 = 3;
 /// Sends what there is every second, until it is told to stop. What a collector does not take is lost.
 pub(crate) async fn send(collector: String, inside: Inside, meta: Arc<MetaClient>, stop: Shutdown) {
     let url = format!("{}{PATH}", collector.trim_end_matches('/'));
-    let client = crate::http::client(REQUEST_MAX);
+    let client = shardline_admin::http::client(REQUEST_MAX);
     let client = match client {
         Ok(client) => client,
         Err(error) => return tracing::error!(error, "no traces are sent"),

@@ -3,10 +3,7 @@
 
 use crate::{
     error::SqlError,
-    session::{
-        ddl::{outside::check_spread, sharding::clause_of},
-        show::plan_alone,
-    },
+    session::{ddl::outside::check_spread, show::plan_alone},
     stats::DigestStat,
 };
 use shardline_model::{
@@ -17,7 +14,7 @@ use shardline_model::{
     placement::Placement,
 };
 use shardline_router::{
-    clause,
+    clause::{self, of_table::clause_of},
     plan::{Plan, TableName},
     rights::Need,
     router::{Router, RouterConfig, Scratch},

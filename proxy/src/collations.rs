@@ -1,30 +1,18 @@
 //! Fills this process's cache of collation weights from the shards.
 
-use crate::{
-    distributed::control::{ControlConnection, ControlError},
-    error::SqlError,
-    session::shared::{Shared, shard_name},
-};
+use crate::{error::SqlError, session::shared::Shared};
 use shardline_base::Shutdown;
 use shardline_model::{
     key::KeyType,
     server_collation::{ServerCollation, WeightSource},
 };
+use shardline_txn_driver::control::ControlError;
 use std::{sync::Arc, time::Duration};
 
 /// Between two looks for missing weights.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Values of one sharding clause that are weighed one at a time.
 const ATTEMPTS_MAX: usize = 10_000;
-
-impl WeightSource for ControlConnection {
-    type Error = ControlError;
-
-    async fn row(&mut self, sql: &str) -> Result<Vec<Option<Vec<u8>>>, ControlError> {
-        let row = self.query(sql).await?.rows.pop().unwrap_or_default();
-        Ok(row.into_iter().map(|value| value.map(Vec::from)).collect())
-    }
-}
 
 /// Caches weights in the background until it is stopped.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
@@ -63,7 +51,7 @@ pub(crate) async fn fill(shared: &Shared) -> Result<(), SqlError> {
         };
         outcome = filled.await.map_err(|error| {
             SqlError::shard_unreachable(
-                &shard_name(&shared.meta.catalog(), shard),
+                &shared.meta.catalog().shard_name(shard),
                 &error.to_string(),
             )
         });
@@ -105,7 +93,7 @@ pub(crate) async fn prepare(shared: &Shared, types: &[KeyType]) -> Result<(), Sq
             };
             fingerprints.push(asked.await.map_err(|error| {
                 SqlError::shard_unreachable(
-                    &shard_name(&shared.meta.catalog(), *shard),
+                    &shared.meta.catalog().shard_name(*shard),
                     &error.to_string(),
                 )
             })?);

@@ -564,5 +564,4 @@ fn sqlstate_of(number: u16) -> &'static [u8; 5] {
 }
 
 #[cfg(test)]
-#[path = "error_test.rs"]
 mod tests;

@@ -3,19 +3,15 @@
 //! reads asks all shards and adds up.
 
 use crate::{
-    distributed::control::{Control, ControlError},
     inside::Inside,
     session::shared::Shared,
     stats::{Known, Point, spans, step_of},
 };
 use futures_util::future::join_all;
-use shardline_base::Shutdown;
+use shardline_base::{Shutdown, unix_s};
 use shardline_model::id::ShardId;
-use std::{
-    fmt::Write as _,
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use shardline_txn_driver::control::{Control, ControlError};
+use std::{fmt::Write as _, sync::Arc, time::Duration};
 
 /// Between two writes: what is lost with a proxy.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -24,17 +20,13 @@ const POINTS_MAX: usize = 300;
 /// Points that a shard is asked for: a week's of sixty proxies.
 const READ_MAX: usize = 60_000;
 const NO_SUCH_TABLE: u16 = 1146;
-/// It is no part of what [`crate::txn::sql::SETUP`] makes: transactions do without.
+/// It is no part of what [`shardline_txn::sql::SETUP`] makes: transactions do without.
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.history (\
      seconds SMALLINT UNSIGNED NOT NULL, \
      unix_s BIGINT UNSIGNED NOT NULL, \
      incarnation BIGINT UNSIGNED NOT NULL, \
      point BLOB NOT NULL, \
      PRIMARY KEY (seconds, unix_s, incarnation)) ENGINE=InnoDB";
-
-fn unix_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
 
 /// Writes what this proxy counts, until it is told to stop.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {

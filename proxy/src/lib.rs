@@ -2,7 +2,6 @@
 //! clients take for one MySQL server. Modules in reading order.
 
 pub mod config;
-pub mod difference;
 pub mod error;
 pub mod server;
 
@@ -13,20 +12,9 @@ pub mod session;
 mod sessions;
 
 mod execute;
-pub mod merge;
 mod procedure;
 pub(crate) mod schema_change;
 mod summed;
-
-pub mod txn;
-
-pub mod distributed;
-mod fault;
-#[cfg(feature = "fault-points")]
-pub mod testing;
-
-pub mod backend;
-pub mod state;
 
 pub mod advice;
 pub mod auto_increment;
@@ -44,5 +32,5 @@ mod table_locks;
 pub mod users;
 pub mod wide;
 
-pub use config::{BackendAccount, ClientTls, Limits, ProxyConfig};
+pub use config::{ClientTls, Limits, ProxyConfig};
 pub use server::{Proxy, ProxyError};

@@ -3,35 +3,17 @@
 use crate::session::shared::Shared;
 use serde::{Deserialize, Serialize};
 use shardline_base::Shutdown;
-use shardline_model::{catalog::Catalog, change::Change};
+use shardline_meta_client::panic::{PANIC_KIND, PANIC_NAME, ReportedPanic};
+use shardline_model::change::Change;
 use std::{
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// The record's kind and name.
-const KIND: &str = "panics";
-const NAME: &str = "last";
 /// Between two looks for a new panic.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The longest description that is kept, in bytes.
 const DESCRIPTION_BYTES_MAX: usize = 1_000;
-
-/// The last panic in any proxy's process.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReportedPanic {
-    /// When it was reported, in seconds since 1970.
-    pub unix_s: u64,
-    /// The proxy, the task and the message.
-    pub description: String,
-}
-
-impl ReportedPanic {
-    /// Reads it from the catalog.
-    pub fn last(catalog: &Catalog) -> Option<Self> {
-        serde_json::from_str(&catalog.records.get(KIND)?.get(NAME)?.text).ok()
-    }
-}
 
 /// Reports new panics until it is stopped.
 pub(crate) async fn report(shared: Arc<Shared>, stop: Shutdown) {
@@ -46,9 +28,14 @@ pub(crate) async fn report(shared: Arc<Shared>, stop: Shutdown) {
         description.truncate(description.floor_char_boundary(DESCRIPTION_BYTES_MAX));
         let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let text = serde_json::json!(ReportedPanic { unix_s, description }).to_string();
-        let from =
-            shared.meta.catalog().records.get(KIND).and_then(|all| Some(all.get(NAME)?.version));
-        let change = Change::PutRecord { kind: KIND.into(), name: NAME.into(), from, text };
+        let from = shared
+            .meta
+            .catalog()
+            .records
+            .get(PANIC_KIND)
+            .and_then(|all| Some(all.get(PANIC_NAME)?.version));
+        let change =
+            Change::PutRecord { kind: PANIC_KIND.into(), name: PANIC_NAME.into(), from, text };
         if let Some(Ok(_)) = stop.or(shared.meta.propose(change)).await {
             reported = panic.count;
         }

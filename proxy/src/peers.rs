@@ -1,14 +1,12 @@
 //! Proxies of a cluster ask each other for what each knows for itself. All hold the password of the account on
 //! the shards; what they log in to each other with is made from it, and needs no place of its own.
 
-use crate::{
-    backend::{ConnClass, PoolConfig, TextLimits, connect::connect},
-    config::BackendAccount,
-    inside::Inside,
-    session::shared::Shared,
-};
+use crate::{inside::Inside, session::shared::Shared};
 use aws_lc_rs::hmac;
 use futures_util::future::join_all;
+use shardline_backend::{
+    ConnClass, PoolConfig, TextLimits, config::BackendAccount, connect::connect,
+};
 use shardline_meta_client::{CallError, LeaseStatus};
 use shardline_model::{
     catalog::ServerAddress,
@@ -146,7 +144,7 @@ impl Shared {
         }
         let place = ServerAddress { host: host.to_owned(), port, socket: None };
         let (name, class) = (format!("proxy {address}").into(), ConnClass::default());
-        let failed = |error: crate::backend::BackendError| error.to_string();
+        let failed = |error: shardline_backend::BackendError| error.to_string();
         let mut peer = connect(ShardId(0), &name, &place, &config, class, &account).await;
         let peer = peer.as_mut().map_err(|error| error.to_string())?;
         let result = peer.query_rows(sql.as_bytes(), LIMITS).await.map_err(failed)?;

@@ -1,14 +1,14 @@
 //! How the servers would run what a statement sends them: their own EXPLAIN.
 
 use crate::{
-    backend::TextResult,
-    distributed::{control::ControlError, steps::texts},
     inside::{Inside, SeenTable},
     session::{schema::quoted, shared::Shared},
 };
 use futures_util::future::join_all;
+use shardline_backend::TextResult;
 use shardline_model::id::ShardId;
 use shardline_router::plan::ShardStatement;
+use shardline_txn_driver::{control::ControlError, steps::texts};
 use std::collections::BTreeMap;
 
 /// Parts that servers are asked about; the others are like them.

@@ -3,8 +3,6 @@
 
 mod spread;
 
-pub use spread::{Phase, Place, Places, SpreadView, Wait};
-
 use crate::error::SqlError;
 use atomic_waker::AtomicWaker;
 use parking_lot::Mutex;

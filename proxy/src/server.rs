@@ -4,9 +4,7 @@ mod clients;
 
 use crate::{
     auto_increment::Sequences,
-    backend::{PoolConfig, PoolLimits, PoolSet},
-    config::{ClientTls, ProxyConfig, ReadFrom},
-    distributed::{Distributed, audit, deadlock, janitor, setup::SetupError},
+    config::{ClientTls, ProxyConfig},
     history,
     holds::{self, Holds},
     inside::Inside,
@@ -21,11 +19,12 @@ use crate::{
 use arc_swap::ArcSwapOption;
 use clients::{Accepted, admit};
 use futures_util::future::BoxFuture;
+use shardline_backend::{PoolConfig, PoolLimits, PoolSet, config::ReadFrom};
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
-use shardline_model::id::Epoch;
-use shardline_model::id::Incarnation;
+use shardline_model::id::{Epoch, Incarnation};
 use shardline_router::router::{Router, RouterConfig};
+use shardline_txn_driver::{Distributed, audit, deadlock, janitor, setup::SetupError};
 use shardline_wire::{
     auth::Verifiers,
     capability::Capabilities,
@@ -157,7 +156,7 @@ impl ProxyConfig {
             self_checks: SelfChecks::default(),
             wire,
             peer,
-            merging: crate::merge::Room::new(limits.merge_bytes_max),
+            merging: shardline_merge::Room::new(limits.merge_bytes_max),
             computing: tokio::sync::Semaphore::new((limits.backend_connections_max / 2).max(1)),
             schema_changes: SchemaChanges::new(),
         });
@@ -331,9 +330,21 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
         ("forgetting", |shared, stop| Box::pin(shared.distributed.background(stop).1)),
-        ("janitor", |shared, stop| Box::pin(janitor::run(shared, stop))),
-        ("deadlocks", |shared, stop| Box::pin(deadlock::watch::run(shared, stop))),
-        ("auditor", |shared, stop| Box::pin(audit::follow::run(shared, stop))),
+        ("janitor", |shared, stop| {
+            Box::pin(janitor::run(
+                shared.distributed.clone(),
+                move || shared.lease.load_full(),
+                stop,
+            ))
+        }),
+        ("deadlocks", |shared, stop| {
+            Box::pin(deadlock::watch::run(
+                shared.distributed.clone(),
+                shared.registry.clone(),
+                stop,
+            ))
+        }),
+        ("auditor", |shared, stop| Box::pin(audit::follow::run(shared.distributed.clone(), stop))),
         ("statistics", |shared, stop| Box::pin(make_points(shared, stop))),
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
         ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
@@ -358,7 +369,9 @@ async fn make_points(shared: Arc<Shared>, stop: Shutdown) {
     while stop.or(ticks.tick()).await.is_some() {
         let (sessions, running) = (shared.registry.connected(), shared.registry.running());
         // Only a panic is of interest here.
-        let _ = crate::fault::point("statistics.point", shardline_model::id::ShardId(0)).await;
+        let _ =
+            shardline_txn_driver::fault::point("statistics.point", shardline_model::id::ShardId(0))
+                .await;
         shared.statistics.make_point(sessions as u64, running as u64);
         if let Some(lease) = shared.lease.load().as_ref() {
             lease.report(shared.statistics.load());

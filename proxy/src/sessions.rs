@@ -4,7 +4,7 @@ use crate::{
     error::SqlError,
     peers::PEER_USER,
     registry::{COUNTER_BITS, Kill, SessionView},
-    session::shared::{Shared, shard_name},
+    session::shared::Shared,
 };
 use shardline_model::id::ProxyId;
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Shared {
     /// The sessions of this proxy, by id.
     pub(crate) fn sessions_here(&self) -> Vec<SessionView> {
         let catalog = self.meta.catalog();
-        self.registry.list(|shard| shard_name(&catalog, shard))
+        self.registry.list(|shard| catalog.shard_name(shard))
     }
 
     /// The sessions of the other proxies, and what is missing of them.

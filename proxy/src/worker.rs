@@ -2,7 +2,7 @@
 //! on the thread it was given: its client's socket and the backend connections it uses wake
 //! the same thread. Nothing is stolen between threads, so no statement pays for waking one.
 
-use crate::backend::WorkerId;
+use shardline_backend::WorkerId;
 use shardline_base::Shutdown;
 use std::{
     io,

@@ -9,12 +9,13 @@ use crate::{
     fault,
     pace::Pace,
     run::{ChunkRows, Copied, Run},
-    session::{Endpoint, Next, READING, Session},
+    session::{READING, Session},
     state::Names,
     table::Table,
     units::Membership,
 };
 use shardline_binlog::literal;
+use shardline_mysql::{account::Endpoint, connection::Next};
 use shardline_wire::row::TextRow;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{Semaphore, mpsc};

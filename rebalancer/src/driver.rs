@@ -11,7 +11,7 @@ mod sequence;
 mod together;
 mod transfer;
 
-use crate::{Endpoint, Pace, PaceStatus, Progress, Settings, workflow::Step};
+use crate::{Pace, PaceStatus, Progress, Settings, workflow::Step};
 use futures_util::future::BoxFuture;
 use job::JobRun;
 use parking_lot::Mutex;
@@ -26,14 +26,10 @@ use shardline_model::{
     id::{Epoch, Incarnation, JobId, MoveId, ShardId},
     moves::{Job, JobKind, JobPhase, JobState, MoveState, Wish},
 };
-use shardline_wire::{
-    client::{Address, ClientTls, ConnectOptions},
-    tls::Roots,
-};
+use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, HashSet},
-    path::Path,
     sync::Arc,
     time::Duration,
 };
@@ -43,23 +39,6 @@ use tokio::task::JoinSet;
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// Tables that a driver spreads anew for good at a time: a shard that is drained may have hundreds.
 const TABLES_AT_ONCE: usize = 4;
-
-/// The account that rows are moved with.
-#[derive(Clone)]
-pub struct Account {
-    /// User name.
-    pub user: String,
-    /// Password; empty for none.
-    pub password: String,
-    /// What proves servers that are reached over TCP; without it nothing is encrypted there.
-    pub roots: Option<Roots>,
-}
-
-impl std::fmt::Debug for Account {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Account").field("user", &self.user).finish_non_exhaustive()
-    }
-}
 
 /// What a driver knows of a move that it drives.
 #[derive(Clone, Debug)]
@@ -249,23 +228,6 @@ impl Driver {
         let fenced = status.incarnations.iter().all(|one| one.state != IncarnationState::Ended);
         status.confirmed && status.epoch >= since && acknowledged && fenced
     }
-}
-
-/// How a server is reached with an account, preferably by its socket.
-pub fn endpoint(address: &ServerAddress, account: &Account) -> Endpoint {
-    let socket = address.socket.as_deref().map(Path::new).filter(|socket| socket.exists());
-    let place = match socket {
-        Some(socket) => Address::Unix(socket.to_owned()),
-        None => Address::Tcp(address.host.clone(), address.port),
-    };
-    let mut options = ConnectOptions::new(place, &account.user);
-    options.password.clone_from(&account.password);
-    options.ask_public_key = socket.is_some();
-    if let (None, Some(roots)) = (socket, &account.roots) {
-        let server_name = address.host.clone();
-        options.tls = Some(ClientTls { config: roots.config.clone(), server_name });
-    }
-    Endpoint { options }
 }
 
 /// Whether a job is to be driven: it has moves, and no person has to look at it first.

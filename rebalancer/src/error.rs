@@ -1,7 +1,8 @@
 //! Why moving rows stops, and whether trying again can help.
 
-use crate::position::Position;
-use shardline_binlog::{transaction::CollectError, undo::UndoError};
+use shardline_base::chain;
+use shardline_binlog::{position::Position, transaction::CollectError, undo::UndoError};
+use shardline_mysql::connection::Error;
 use shardline_wire::ErrPacket;
 use std::fmt;
 
@@ -231,6 +232,32 @@ fn is_full(error: &ErrPacket) -> bool {
 }
 
 impl MoveError {
+    /// The failure of the step `what` on one side's connection.
+    pub(crate) fn of(side: Side, what: &'static str, error: Error) -> Self {
+        match error {
+            Error::Refused(error) if is_full(&error) => {
+                MoveError::DiskFull { side, reason: error.to_string() }
+            }
+            Error::Refused(error) => MoveError::Refused { side, what, error },
+            Error::Malformed => MoveError::Answer { side, what },
+            Error::Lost(reason) | Error::Purged(reason) | Error::Binlog(reason) => {
+                MoveError::Lost { side, reason }
+            }
+        }
+    }
+
+    /// The failure of one side's binlog stream at `position`.
+    pub(crate) fn of_stream(side: Side, position: &Position, error: Error) -> Self {
+        let position = position.clone();
+        match error {
+            Error::Purged(reason) => MoveError::Purged { side, position, reason },
+            Error::Binlog(reason) => MoveError::Log { side, position, reason },
+            Error::Lost(_) | Error::Refused(_) | Error::Malformed => {
+                Self::of(side, "the binlog request", error)
+            }
+        }
+    }
+
     /// Whether trying again, by itself and after a while, can help.
     pub fn is_retryable(&self) -> bool {
         match self {
@@ -255,22 +282,8 @@ impl MoveError {
         }
     }
 
-    /// A server's error, told as what it means.
-    pub(crate) fn refused(side: Side, what: &'static str, error: ErrPacket) -> Self {
-        if is_full(&error) {
-            return MoveError::DiskFull { side, reason: error.to_string() };
-        }
-        MoveError::Refused { side, what, error }
-    }
-
     pub(crate) fn log(side: Side, position: &Position, error: &CollectError) -> Self {
-        let mut reason = error.to_string();
-        let mut source = std::error::Error::source(error);
-        while let Some(inner) = source {
-            reason = format!("{reason}: {inner}");
-            source = inner.source();
-        }
-        MoveError::Log { side, position: position.clone(), reason }
+        MoveError::Log { side, position: position.clone(), reason: chain(error) }
     }
 
     pub(crate) fn row(error: &UndoError) -> Self {

@@ -1,27 +1,30 @@
 //! A flow: rows of the units on their way from one server to the other, by copy and by change stream. One
 //! task drives it; what it has done is on the receiver, so that it goes on after any loss where it was.
 
-use crate::weights::Weigher;
 use crate::{
     copy,
     error::{MoveError, Side},
     fault,
     lane::Lane,
     pace::Pace,
-    position::Position,
     progress::{Meter, Progress},
     route::{Router, is_wanted},
     run::{ChunkRows, Copied, Marks, Run, Work},
-    session::{Answer, Endpoint, Session, WRITING, text},
+    session::{Session, WRITING},
     source::{self, Arrival, Stream},
     spec::MoveSpec,
     state::{self, Direction, Names},
     table::Table,
     units::Membership,
+    weights::Weigher,
 };
 use parking_lot::Mutex;
 use shardline_base::BackoffConfig;
-use shardline_binlog::literal;
+use shardline_binlog::{literal, position::Position};
+use shardline_mysql::{
+    account::Endpoint,
+    connection::{Answer, text},
+};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
@@ -135,7 +138,7 @@ pub(crate) async fn read_record(
     Ok(answer.rows.first().and_then(record_of))
 }
 
-fn record_of(row: &crate::session::Row) -> Option<Record> {
+fn record_of(row: &shardline_mysql::connection::Row) -> Option<Record> {
     let number = |place| text(row, place)?.parse::<u64>().ok();
     let position = |place| Some(Position { file: text(row, place)?, offset: number(place + 1)? });
     Some(Record {

@@ -6,13 +6,14 @@ use crate::{
     batch::{Batch, Rows, STATEMENT_BYTES, Statement, upserts_of},
     error::{MoveError, Side},
     fault,
-    position::Position,
     run::{Run, Work},
-    session::{Endpoint, Session, WRITING, text},
+    session::{Session, WRITING},
     state::Names,
     table::Table,
     yielding::Yielding,
 };
+use shardline_binlog::position::Position;
+use shardline_mysql::{account::Endpoint, connection::text};
 use std::{
     collections::VecDeque,
     sync::{Arc, atomic::Ordering},

@@ -4,7 +4,6 @@
 pub mod plan;
 
 pub mod error;
-pub mod position;
 pub mod session;
 pub mod spec;
 
@@ -19,8 +18,6 @@ mod tracker;
 
 mod route;
 mod source;
-
-pub mod log_reader;
 
 mod chunk;
 mod copy;
@@ -48,11 +45,8 @@ pub mod workflow;
 pub use error::{MoveError, Side};
 pub use flow::{FlowState, Settings};
 pub use foreground::Clients;
-pub use log_reader::{LogReader, Piece};
 pub use mover::{Mover, Switches};
 pub use pace::{Load, Pace, PaceStatus, Throttle};
-pub use position::Position;
 pub use progress::Progress;
-pub use session::Endpoint;
 pub use spec::{MoveSpec, Rows, TableSpec};
 pub use state::Direction;

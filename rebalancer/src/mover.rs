@@ -6,7 +6,6 @@ use crate::{
     error::{MoveError, Side},
     flow::{self, DRAIN_PLACE, Flow, FlowState, Record, Settings, endpoint, sender},
     pace::Pace,
-    position::Position,
     preflight::{self, Finding},
     progress::{Meter, Progress},
     purge,
@@ -18,6 +17,7 @@ use crate::{
     verify::{self, Verified},
 };
 use parking_lot::Mutex;
+use shardline_binlog::position::Position;
 use std::{
     collections::BTreeSet,
     sync::{

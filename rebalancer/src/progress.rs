@@ -1,7 +1,8 @@
 //! How far a move is: numbers that its tasks count, and what people are told of them.
 
-use crate::{error::MoveError, position::Position};
+use crate::error::MoveError;
 use parking_lot::Mutex;
+use shardline_binlog::position::Position;
 use std::{
     collections::VecDeque,
     sync::atomic::{AtomicU64, Ordering},

@@ -5,14 +5,14 @@ use crate::{
     batch::{Change, Op},
     error::MoveError,
     key,
-    position::Position,
     spec::TABLES_MAX,
     table::Table,
     units::Membership,
     weights::{StoredValue, Weighed},
 };
 use shardline_binlog::{
-    RowChange, TableMap, Transaction, Value, control::Query, undo::image::Places,
+    RowChange, TableMap, Transaction, Value, control::Query, position::Position,
+    undo::image::Places,
 };
 use std::{
     collections::{BTreeSet, HashMap},

@@ -3,11 +3,11 @@
 
 use crate::{
     batch::{Op, Rows},
-    position::Position,
     progress::Meter,
     tracker::Tracker,
 };
 use parking_lot::Mutex;
+use shardline_binlog::position::Position;
 use std::{
     collections::HashMap,
     sync::{

@@ -2,31 +2,22 @@
 
 use crate::{
     error::{MoveError, Side},
-    position::Position,
-    session::{Endpoint, Session, lost, text},
+    session::Session,
 };
-use bytes::Bytes;
 use shardline_binlog::{
     Collector, Decoder, Event, Family, TableMap, Transaction,
     control::Checksum,
     decoder::Body,
-    request::{self, DumpFlags, StreamPacket},
+    position::Position,
+    request::DumpFlags,
     transaction::{Limits, Progress},
 };
-use shardline_wire::ErrPacket;
-use std::{
-    hash::{BuildHasher, RandomState},
-    time::{Duration, Instant},
+use shardline_mysql::{
+    account::Endpoint, connection::text, stream::BinlogStream, version::status_statement,
 };
 
-/// How often a server that has nothing new says so.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-/// A server that says nothing for so long is lost.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// What one transaction may bring of the tables that move.
 const LIMITS: Limits = Limits { rows_max: 5_000_000, bytes_max: 1 << 30 };
-/// The server's error when a file of the log is gone, or a position is none.
-const FATAL_READ: u16 = 1236;
 /// A file that follows a position, for the count of bytes that are left.
 const FILES_MAX: usize = 100_000;
 
@@ -44,13 +35,7 @@ pub(crate) async fn server_name(session: &mut Session, side: Side) -> Result<Str
 /// Where a server's log ends now.
 pub(crate) async fn end_of_log(session: &mut Session, side: Side) -> Result<Position, MoveError> {
     const WHAT: &str = "the end of its binlog";
-    let mut numbers = session.version().split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    let sql = match session.family() {
-        Family::Mysql if version >= (8, 2) => "SHOW BINARY LOG STATUS",
-        Family::Mysql | Family::Mariadb => "SHOW MASTER STATUS",
-    };
-    let answer = session.one(WHAT, sql).await?;
+    let answer = session.one(WHAT, status_statement(session.version())).await?;
     let position =
         || Some(Position { file: answer.text(0)?, offset: answer.text(1)?.parse().ok()? });
     position().ok_or(MoveError::Answer { side, what: WHAT })
@@ -83,7 +68,7 @@ pub(crate) async fn bytes_between(
 /// A stream of transactions.
 pub(crate) struct Stream {
     side: Side,
-    session: Session,
+    events: BinlogStream,
     decoder: Decoder,
     collector: Collector,
     file: String,
@@ -111,10 +96,10 @@ impl Stream {
         if found != expected {
             return Err(MoveError::OtherServer { side, expected: expected.to_owned(), found });
         }
-        ask(&mut session, side, DumpFlags::default(), from).await?;
+        let events = BinlogStream::open(session.connection, DumpFlags::default(), from).await;
         Ok(Self {
             side,
-            session,
+            events: events.map_err(|error| MoveError::of_stream(side, from, error))?,
             decoder: Decoder::new(Checksum::Crc32),
             collector: Collector::new(LIMITS),
             file: from.file.clone(),
@@ -165,66 +150,10 @@ impl Stream {
     }
 
     async fn event(&mut self) -> Result<Event, MoveError> {
-        let event = event_bytes(&mut self.session, self.side, &self.position).await?;
+        let event = self.events.wait().await;
+        let event =
+            event.map_err(|error| MoveError::of_stream(self.side, &self.position, error))?;
         let event = self.decoder.decode(event);
         event.map_err(|error| MoveError::log(self.side, &self.position, &error.into()))
     }
-}
-
-/// Asks a server for everything of its log from a position on.
-pub(crate) async fn ask(
-    session: &mut Session,
-    side: Side,
-    flags: DumpFlags,
-    from: &Position,
-) -> Result<(), MoveError> {
-    for statement in request::settings(session.family(), HEARTBEAT) {
-        session.one("settings of a reader of its binlog", &statement).await?;
-    }
-    let offset = u32::try_from(from.offset).map_err(|_| MoveError::Log {
-        side,
-        position: from.clone(),
-        reason: "the file is larger than 4 GiB: set max_binlog_size to 1 GiB or less".to_owned(),
-    })?;
-    // A second reader with the same number would end the first. Servers have small ones.
-    let reader = RandomState::new().hash_one(Instant::now()) as u32 | 1 << 31;
-    let dump = request::dump(reader, flags, &from.file, offset);
-    let connection = &mut session.backend().connection;
-    connection.set_sequence(0);
-    connection.queue_packet(&dump);
-    connection.flush().await.map_err(|error| lost(side, &error))
-}
-
-/// The next event as the server sent it. `position` is where the reader is, for its errors.
-pub(crate) async fn event_bytes(
-    session: &mut Session,
-    side: Side,
-    position: &Position,
-) -> Result<Bytes, MoveError> {
-    let packet = session.backend().connection.read_packet();
-    let packet = tokio::time::timeout(SILENCE_MAX, packet).await;
-    let silent = || MoveError::Lost { side, reason: "its binlog is silent".to_owned() };
-    let packet: Bytes = packet.map_err(|_| silent())?.map_err(|error| lost(side, &error))?;
-    let reason = match StreamPacket::from_payload(packet) {
-        StreamPacket::Event(event) => return Ok(event),
-        StreamPacket::Error(packet) => match ErrPacket::decode(&packet) {
-            Ok(error) if error.code == FATAL_READ && !is_replaced(&error) => {
-                let (position, reason) = (position.clone(), error.to_string());
-                return Err(MoveError::Purged { side, position, reason });
-            }
-            Ok(error) => error.to_string(),
-            Err(error) => error.to_string(),
-        },
-        StreamPacket::End => "its binlog ended".to_owned(),
-        StreamPacket::Unknown => "a packet that is no event".to_owned(),
-    };
-    Err(MoveError::Lost { side, reason })
-}
-
-/// Some of the server's reasons pass: it shuts down, or another reader took the number.
-fn is_replaced(error: &ErrPacket) -> bool {
-    let text = error.message_text().to_ascii_lowercase();
-    ["same server_uuid", "same server_id", "shutdown", "killed"]
-        .iter()
-        .any(|word| text.contains(word))
 }

@@ -1,12 +1,13 @@
 //! What a move is: which rows of which tables go from which server to which. Plain data that the
 //! caller fills from the catalog; it must say the same after a restart.
 
-use crate::{session::Endpoint, state::Direction};
+use crate::state::Direction;
 use shardline_model::{
     key::KeyType,
     placement::Units,
     reshard::{Crossing, RowOwner},
 };
+use shardline_mysql::account::Endpoint;
 
 /// The longest name of a move or an owner, in bytes.
 pub const NAME_MAX: usize = 64;

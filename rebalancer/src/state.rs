@@ -4,8 +4,7 @@
 //! Whoever drives a flow has its owner's name in these rows; every write asks for the name and changes
 //! nothing when another driver has put in its own.
 
-use crate::position::Position;
-use shardline_binlog::literal;
+use shardline_binlog::{literal, position::Position};
 
 /// The version of these tables.
 pub(crate) const VERSION: u32 = 1;

@@ -4,7 +4,7 @@ use crate::{
     batch::Tuple,
     error::{MoveError, Side},
     key, literal,
-    session::{Row as TextRow, Session, text},
+    session::Session,
     spec::TableSpec,
     units::Membership,
     weights::{StoredValue, Weighed},
@@ -15,6 +15,7 @@ use shardline_binlog::{
     undo::{ColumnDefinition, Generated, TableDefinition, UndoError, definition, image},
 };
 use shardline_model::{hash, key::Key};
+use shardline_mysql::connection::{Row as TextRow, text};
 
 /// How rows are spread over the lanes that write them. Rows of one lane are written in the order of the
 /// log; so two rows that can ever have a unique value in common, one after the other, share a lane.

@@ -5,12 +5,13 @@ use crate::{
     error::{MoveError, Side},
     flow::sender,
     mover::{Mover, drain},
-    session::{Endpoint, Session, WRITING, text},
+    session::{Session, WRITING},
     source,
 };
 use futures_util::future::try_join_all;
 use shardline_binlog::literal;
 use shardline_model::id::ShardId;
+use shardline_mysql::{account::Endpoint, connection::text};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},

@@ -6,7 +6,7 @@ use crate::{
     chunk::{self, Range},
     error::{MoveError, Side},
     flow::{endpoint, read_tables},
-    session::{READING, Session, text},
+    session::{READING, Session},
     spec::MoveSpec,
     table::Table,
     units::Membership,
@@ -15,6 +15,7 @@ use shardline_binlog::{
     literal::name as quoted,
     undo::{ColumnDefinition, Generated, SqlType},
 };
+use shardline_mysql::connection::text;
 use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 /// Rows that one checksum is about.

@@ -2,12 +2,13 @@
 
 use crate::{
     error::{MoveError, Side},
-    session::{Endpoint, Session},
+    session::Session,
 };
 use shardline_model::{
     key::{KeyPart, KeyType},
     server_collation::{Input, WeightSource},
 };
+use shardline_mysql::account::Endpoint;
 use std::collections::{BTreeSet, HashMap};
 
 /// A value of the shard key: the index of its column in the key, and its stored bytes.

@@ -3,8 +3,9 @@
 //! executes, and from a table's COMMENT, and rendered for SHOW CREATE TABLE. The grammar
 //! is in `docs/sql-surface.md`.
 
-mod find;
-mod render;
+pub(crate) mod find;
+pub mod of_table;
+pub mod render;
 #[cfg(test)]
 mod tests;
 

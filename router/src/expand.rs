@@ -9,7 +9,7 @@ mod definition;
 pub(crate) mod hidden;
 mod joined;
 mod merge;
-mod references;
+pub(crate) mod references;
 #[cfg(test)]
 mod tests;
 

@@ -4,7 +4,7 @@
 
 mod digits;
 mod kind;
-mod read;
+pub mod read;
 mod simple;
 #[cfg(test)]
 mod tests;

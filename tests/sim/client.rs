@@ -9,7 +9,7 @@ use crate::{
     world::ACCOUNTS,
 };
 use shardline_model::id::{GroupId, ShardId};
-use shardline_proxy::txn::{
+use shardline_txn::{
     commit::Holders,
     lock_key::{LockCheck, LockKey, LockSet, LockSpace, Touched},
 };

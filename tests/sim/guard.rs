@@ -8,11 +8,13 @@ use crate::{
     packet::{Packet, Reply},
     proxy::Proxy,
 };
-use shardline_model::id::{Epoch, ProxyId};
-use shardline_proxy::txn::{
-    guard::{Guard, GuardState, Holder, Next, Observation, WANT_PATIENCE, next},
+use shardline_model::{
+    guard::{Guard, GuardState},
+    id::{Epoch, Incarnation, ProxyId},
+};
+use shardline_txn::{
+    guard::{Holder, Next, Observation, WANT_PATIENCE, next},
     rules::Rules,
-    xid::Incarnation,
 };
 use std::{
     cell::RefCell,

@@ -1,10 +1,9 @@
-//! Simulation of distributed transactions: the machines of `shardline_proxy::txn`, the same
+//! Simulation of distributed transactions: the machines of `shardline_txn`, the same
 //! as in production, over simulated servers, a network that loses, delays and repeats, and
 //! processes that stop and die between any two steps. Everything follows from a seed. The
 //! invariants are in `invariants/`, one file each; `seeds.rs` says how to repeat a failure.
 
 mod engine;
-use shardline_tests::splitmix as random;
 
 mod oracle;
 mod packet;
@@ -26,3 +25,5 @@ mod moment;
 
 mod invariants;
 mod seeds;
+
+use shardline_sim as random;

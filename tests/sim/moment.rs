@@ -7,12 +7,14 @@ use crate::{
     engine::{Engine, MS, Micros, NATURE, Process, SECOND},
     invariants::strict::{Deed, Moment, Op},
 };
-use shardline_model::id::{Epoch, ProxyId};
-use shardline_proxy::txn::{
-    barrier::{Barrier, CLOSE_WITHIN, Held, Next, Observation, REST, counts, held, next},
+use shardline_model::{
+    barrier::Barrier,
+    id::{Epoch, Incarnation, ProxyId},
+};
+use shardline_txn::{
+    barrier::{CLOSE_WITHIN, Held, Next, Observation, REST, counts, held, next},
     guard::Holder,
     rules::Rules,
-    xid::Incarnation,
 };
 use std::{
     cell::{Cell, RefCell},

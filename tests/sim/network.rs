@@ -6,8 +6,7 @@ use crate::{
     packet::{Answer, Packet, Reply},
     server::{Request, Server},
 };
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::xid::Incarnation;
+use shardline_model::id::{Incarnation, ShardId};
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,

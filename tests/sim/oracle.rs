@@ -2,11 +2,11 @@
 //! and every answer, and asked whether an invariant is broken.
 
 use crate::engine::Engine;
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{
     outcome::{Decision, Outcome},
     recovery::Undecided,
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
 use std::{
     cell::RefCell,

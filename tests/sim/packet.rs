@@ -2,12 +2,12 @@
 //! `shardline_proxy::txn::sql`, as values.
 
 use crate::oracle::Account;
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{
     lock_key::{LockKey, LockSet},
     outcome::{AbortAnswer, Reading, Settlement},
     recovery::Undecided,
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
 
 pub(crate) type Changes = Vec<(Account, i64)>;

@@ -7,8 +7,8 @@ use crate::{
     oracle::Oracle,
     packet::{Answer, Packet, Reply},
 };
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{
     commit::{self, BranchFate, DecideFailure, Ending, Holders, Participants},
     coordinator::Coordinator,
     forget::{self, Committed, Ledger},
@@ -16,7 +16,7 @@ use shardline_proxy::txn::{
     outcome::{AbortAnswer, Outcome, Settlement, WriteVerdict, standing, write_verdict},
     recovery::{self, Resolution, Resolver, SCAN_PERIOD, Undecided},
     rules::Rules,
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
 use smallvec::SmallVec;
 use std::{

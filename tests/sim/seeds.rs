@@ -9,7 +9,7 @@ use crate::{
     server::Flaw,
     world::{Report, Setup, run},
 };
-use shardline_proxy::txn::rules::{Rule, Rules};
+use shardline_txn::rules::{Rule, Rules};
 use std::{
     sync::{
         Mutex, OnceLock,

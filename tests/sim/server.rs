@@ -9,12 +9,12 @@ use crate::{
     packet::{Answer, Changes, Packet},
     world::Setup,
 };
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{
     lock_key::{LockKey, LockSet},
     outcome::Decision,
     recovery::Undecided,
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
 use std::{
     cell::RefCell,

@@ -6,11 +6,12 @@ use crate::{
     packet::{Changes, Packet, Reply},
     server::{BranchRow, CONTROL_WAIT, Change, Flaw, Resource, Server, SessionId},
 };
-use shardline_proxy::txn::{
+use shardline_model::id::Incarnation;
+use shardline_txn::{
     lock_key::{LockKey, LockSet},
     outcome::{AbortAnswer, Decision, Reading, Settlement},
     recovery::{SCAN_AGE, SCAN_ROWS_MAX, Undecided},
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
 
 impl Server {

@@ -7,12 +7,11 @@ use crate::{
     oracle::Oracle,
     packet::{Packet, Reply},
 };
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{
     fencing::{self, Fencing},
     rules::Rules,
     sweep::{self, Sweep},
-    xid::Incarnation,
 };
 use std::{
     cell::{Cell, RefCell},

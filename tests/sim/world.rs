@@ -11,8 +11,8 @@ use crate::{
     server::{Flaw, Server},
     supervisor::{LEASE, Leases, Supervisor},
 };
-use shardline_model::id::ShardId;
-use shardline_proxy::txn::{rules::Rules, sweep::OUTCOMES_KEPT, xid::Incarnation};
+use shardline_model::id::{Incarnation, ShardId};
+use shardline_txn::{rules::Rules, sweep::OUTCOMES_KEPT};
 use std::{cell::RefCell, rc::Rc};
 
 pub(crate) const SHARDS: u32 = 3;

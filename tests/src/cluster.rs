@@ -11,7 +11,7 @@ use crate::{
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use serde::Deserialize;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_model::catalog::Catalog;
 use std::{
     ffi::OsString,

@@ -23,7 +23,6 @@ pub mod random;
 pub mod relay;
 pub mod released;
 pub mod rows;
-pub mod splitmix;
 pub mod sql;
 pub mod tpch;
 pub mod witness;

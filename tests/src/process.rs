@@ -3,7 +3,7 @@
 use crate::wait::Hopeless;
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
-use shardline_console::local::{Spawner, child::ChildCommand};
+use shardline_local::{Spawner, child::ChildCommand};
 use std::{
     ffi::OsString,
     fs,

@@ -3,7 +3,7 @@
 use crate::{folder::Folder, port::Port, process::Process, sql, wait};
 use anyhow::{Context, Result};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
-use shardline_console::local::{
+use shardline_local::{
     Account, Programs, ServerSettings, Template, account::LOOPBACK, settings::ServerTuning,
 };
 use std::{ffi::OsString, fs, path::PathBuf, sync::OnceLock, time::Duration};

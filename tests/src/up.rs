@@ -1,12 +1,17 @@
 //! One `shardline up` with everything in it, on ports of its own.
 
-use crate::{folder::Folder, port::Port, process, process::Process, sql, wait};
+use crate::{
+    folder::Folder,
+    port::Port,
+    process::{self, Process},
+    sql, wait,
+};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use shardline_base::Shutdown;
-use shardline_console::local::leftover;
+use shardline_local::leftover;
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_model::catalog::Catalog;
 use std::{

@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use shardline_console::local::leftover;
+use shardline_local::leftover;
 use shardline_tests::{UpCluster, sql, wait};
 use std::time::Duration;
 use tokio::{

@@ -3,17 +3,15 @@
 //! server is noticed, as is its return.
 
 use anyhow::{Context, Result, bail, ensure};
+use shardline_backend::{
+    BackendConnection, BackendError, ConnClass, KillKind, PoolConfig, PoolSet, TextLimits,
+    config::BackendAccount,
+    state::{Names, SessionState, SqlLiteral, system_variable_literal, user_variable_literal},
+};
 use shardline_base::Shutdown;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
-};
-use shardline_proxy::{
-    backend::{
-        BackendConnection, BackendError, ConnClass, KillKind, PoolConfig, PoolSet, TextLimits,
-    },
-    config::BackendAccount,
-    state::{Names, SessionState, SqlLiteral, system_variable_literal, user_variable_literal},
 };
 use shardline_tests::{Server, server::account, timing};
 use shardline_wire::command::Command;
@@ -238,7 +236,7 @@ async fn user_variables_come_back_with_value_type_and_collation() -> Result<()> 
         other.apply(&state).await?;
         let after = other.query_rows(sql, TextLimits::default()).await?;
         ensure!(after.rows == before.rows, "{expression}: {literal}: {before:?} {after:?}");
-        let shape = |result: &shardline_proxy::backend::TextResult| {
+        let shape = |result: &shardline_backend::TextResult| {
             let column = &result.columns[0];
             (column.kind, column.unsigned(), column.charset)
         };

@@ -1,7 +1,7 @@
 //! What accounts ask of those who log in besides a password, with MariaDB's own client: a signature, TLS, a certificate.
 
 use anyhow::{Context, Result, ensure};
-use shardline_console::certificates::{Authority, Signed};
+use shardline_local::certificates::{Authority, Signed};
 use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::{fs, path::Path, process::Stdio};
 use tokio::process::Command;

@@ -3,14 +3,14 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
+use shardline_backend::{
+    BackendConnection, ConnClass, PoolConfig, PoolSet, TextLimits, TextResult,
+    config::BackendAccount,
+};
+use shardline_merge::{MergeLimits, Merger, RowFormat, Step, Wanted};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
-};
-use shardline_proxy::{
-    backend::{BackendConnection, ConnClass, PoolConfig, PoolSet, TextLimits, TextResult},
-    config::BackendAccount,
-    merge::{MergeLimits, Merger, RowFormat, Step, Wanted},
 };
 use shardline_router::plan::{
     AggregateColumn, ColumnRef, Grouping, Merge, MergeFunction, OrderKey, SortColumn,

@@ -107,7 +107,7 @@ async fn replicas_show_what_a_session_has_written() -> Result<()> {
 
     // One that dies is not missed.
     let folder = cluster.dir().join("shards/s1-r1/data");
-    let pid = shardline_console::local::leftover::find(&folder.canonicalize()?);
+    let pid = shardline_local::leftover::find(&folder.canonicalize()?);
     let pid = pid.first().context("its process")?;
     let pid = rustix::process::Pid::from_raw((*pid).try_into()?).context("a process")?;
     rustix::process::kill_process(pid, rustix::process::Signal::KILL)?;

@@ -5,8 +5,8 @@ use crate::accounts;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_model::id::{Incarnation, ShardId};
-use shardline_proxy::txn::{sql as packets, xid::Xid};
 use shardline_tests::{Cluster, ClusterConfig, sql, wait};
+use shardline_txn::{sql as packets, xid::Xid};
 use std::{
     collections::BTreeMap,
     sync::{

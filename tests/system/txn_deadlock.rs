@@ -4,7 +4,7 @@
 use crate::accounts;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{
     Cluster, ClusterConfig, Server, server::mysql_programs, sql as run, timing, wait,
 };

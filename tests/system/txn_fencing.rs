@@ -9,8 +9,8 @@ use shardline_model::{
     guard::{Guard, GuardState},
     id::{Epoch, Incarnation},
 };
-use shardline_proxy::txn::sql;
 use shardline_tests::{Cluster, ClusterConfig, Server, load::Load, sql as run, wait};
+use shardline_txn::sql;
 use std::{
     sync::Arc,
     time::{Duration, Instant},

@@ -7,7 +7,7 @@ mod strict;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_console::local::{Programs, settings::ServerTuning};
+use shardline_local::{Programs, settings::ServerTuning};
 use shardline_tests::{
     Cluster, ClusterConfig, Server,
     server::{mysql_programs, programs},

@@ -4,12 +4,12 @@
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_model::id::TableId;
-use shardline_proxy::txn::{
+use shardline_tests::{Cluster, ClusterConfig, sql, wait};
+use shardline_txn::{
     coordinator::LOCK_PATIENCE,
     lock_key::{LockKey, LockSpace},
     sql::hex,
 };
-use shardline_tests::{Cluster, ClusterConfig, sql, wait};
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(10);

@@ -4,18 +4,20 @@
 use crate::backend_pool::PLAIN;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_console::local::settings::ServerTuning;
+use shardline_backend::{
+    BackendError, PoolConfig, PoolSet, PooledConnection, TextLimits, config::BackendAccount,
+};
+use shardline_local::settings::ServerTuning;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
-    id::ShardId,
-};
-use shardline_proxy::{
-    backend::{BackendError, PoolConfig, PoolSet, PooledConnection, TextLimits},
-    config::BackendAccount,
-    distributed::setup::{Readiness, Setup, account_name},
-    txn::{sql as packets, xid::Incarnation},
+    id::{Incarnation, ShardId},
 };
 use shardline_tests::{Server, server, sql, wait};
+use shardline_txn::sql as packets;
+use shardline_txn_driver::{
+    account::account_name,
+    setup::{Readiness, Setup},
+};
 use std::{sync::Arc, time::Duration};
 
 const SHARD: ShardId = ShardId(1);

@@ -3,15 +3,15 @@
 
 use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_console::local::settings::ServerTuning;
-use shardline_model::id::{GroupId, ShardId};
-use shardline_proxy::txn::{
+use shardline_local::settings::ServerTuning;
+use shardline_model::id::{GroupId, Incarnation, ShardId};
+use shardline_tests::{Server, server::mysql_programs, sql as run};
+use shardline_txn::{
     lock_key::{LockCheck, LockSet, LockSpace, Touched},
     outcome::ALL,
     sql::{self, LockReads, Names, Packet},
-    xid::{Incarnation, Xid},
+    xid::Xid,
 };
-use shardline_tests::{Server, server::mysql_programs, sql as run};
 
 const SPACE: LockSpace = LockSpace::Group(GroupId(1));
 const SHARDS: [ShardId; 1] = [ShardId(2)];

@@ -1,7 +1,7 @@
 //! `shardline up` and its verbs, as a person uses them.
 
 use anyhow::{Context, Result, ensure};
-use shardline_console::local::leftover;
+use shardline_local::leftover;
 use shardline_tests::{
     UpCluster,
     folder::Folder,

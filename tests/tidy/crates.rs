@@ -2,80 +2,55 @@
 
 use crate::root;
 use serde_json::Value;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    process::Command,
-};
+use std::{collections::BTreeMap, process::Command};
 
-/// Who may depend on whom among our own crates.
-const ALLOWED: [(&str, &[&str]); 15] = [
-    ("allocator", &[]),
-    ("formats", &[]),
-    ("tidy", &[]),
-    ("base", &[]),
-    ("model", &[]),
-    ("wire", &[]),
-    ("binlog", &[]),
-    ("router", &["model"]),
-    ("meta-client", &["model", "base"]),
-    ("meta", &["model", "base", "meta-client"]),
-    ("proxy", &["model", "base", "meta-client", "wire", "binlog", "router"]),
-    ("rebalancer", &["model", "base", "meta-client", "wire", "binlog"]),
-    (
-        "console",
-        &[
-            "allocator",
-            "base",
-            "model",
-            "wire",
-            "binlog",
-            "router",
-            "meta-client",
-            "meta",
-            "proxy",
-            "rebalancer",
-        ],
-    ),
-    (
-        "tests",
-        &[
-            "base",
-            "model",
-            "wire",
-            "binlog",
-            "router",
-            "meta-client",
-            "meta",
-            "proxy",
-            "rebalancer",
-            "console",
-            "benchmarks",
-        ],
-    ),
-    (
-        "benchmarks",
-        &[
-            "base",
-            "model",
-            "wire",
-            "binlog",
-            "router",
-            "meta-client",
-            "meta",
-            "proxy",
-            "rebalancer",
-            "console",
-            "tests",
-        ],
-    ),
+/// Our crates, bottom up, and which of the others each may import.
+const ALLOWED: [(&str, &str); 29] = [
+    ("allocator", ""),
+    ("formats", ""),
+    ("tidy", ""),
+    ("base", ""),
+    ("model", ""),
+    ("wire", ""),
+    ("binlog", ""),
+    ("router", "model"),
+    ("txn", "model"),
+    ("sim", "model txn"),
+    ("merge", "router wire"),
+    ("meta-client", "base model"),
+    ("meta", BASE),
+    ("mysql", "BASE wire binlog"),
+    ("backend", "base model wire router txn"),
+    ("txn-driver", "BASE wire binlog mysql router txn backend"),
+    ("proxy", "BASE wire binlog mysql router txn backend txn-driver merge"),
+    ("rebalancer", "BASE wire binlog mysql"),
+    ("admin", "BASE mysql"),
+    ("local", "BASE admin"),
+    ("config", "BASE wire router mysql admin"),
+    ("backup", "BASE binlog mysql router txn admin local"),
+    ("failover", "BASE wire binlog mysql admin local backup"),
+    ("monitor", "BASE wire admin local"),
+    ("operations", "BASE SERVICES"),
+    ("api", "BASE SERVICES operations"),
+    ("console", "BASE SERVICES operations api backend meta allocator"),
+    ("tests", "BASE wire local"),
+    ("benchmarks", "BASE SERVICES merge tests"),
 ];
+/// Groups of crates, which `ALLOWED` names in capitals.
+const BASE: &str = "base model meta-client";
+const SERVICES: &str =
+    "wire binlog router mysql proxy rebalancer admin local config backup failover monitor";
 
 /// Third-party crates that keep to their room.
-const ROOMS: [(&str, &[&str]); 4] = [
+const ROOMS: [(&str, &[&str]); 8] = [
     ("openraft", &["meta"]),
     ("redb", &["meta"]),
     ("sqlparser", &["router"]),
-    ("mysql_async", &["rebalancer", "console", "tests", "benchmarks"]),
+    ("mysql_async", &["admin", "backup", "failover", "local", "console", "tests", "benchmarks"]),
+    ("object_store", &["backup"]),
+    ("age", &["backup"]),
+    ("lettre", &["monitor"]),
+    ("clap", &["console", "benchmarks"]),
 ];
 
 /// Direct dependencies of each of our crates that a shipped build has; dev-dependencies
@@ -103,8 +78,8 @@ fn dependencies() -> BTreeMap<String, Vec<(String, bool)>> {
 
 #[test]
 fn crates_import_only_whom_they_may() {
-    let allowed: BTreeMap<&str, BTreeSet<&str>> =
-        ALLOWED.iter().map(|(name, others)| (*name, others.iter().copied().collect())).collect();
+    let expand = |names: &str| names.replace("BASE", BASE).replace("SERVICES", SERVICES);
+    let allowed: BTreeMap<_, _> = ALLOWED.map(|(name, others)| (name, expand(others))).into();
     let all = dependencies();
     assert!(all.len() >= ALLOWED.len(), "crates are missing: {all:?}");
     let mut faults = Vec::new();
@@ -117,7 +92,7 @@ fn crates_import_only_whom_they_may() {
         for (other, dev) in wanted {
             if let Some(other) = other.strip_prefix("shardline-")
                 && !*dev
-                && !allowed.contains(other)
+                && !allowed.split(' ').any(|name| name == other)
             {
                 faults.push(format!("{short} must not depend on {other}"));
             }

@@ -4,7 +4,7 @@
 use super::routing::Session;
 use anyhow::{Context, bail, ensure};
 use bytes::{Bytes, BytesMut};
-use shardline_proxy::merge::{MergeLimits, Merger, RowFormat, Step, Wanted};
+use shardline_merge::{MergeLimits, Merger, RowFormat, Step, Wanted};
 use shardline_router::plan::{Merge, Plan};
 use shardline_wire::{
     capability::Capabilities,

@@ -2,7 +2,7 @@
 //! commits that do not wait for the disk, so that processors are measured.
 
 use anyhow::Result;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Cluster, ClusterConfig, cluster::Links};
 
 /// InnoDB's cache of each server: all tables of two targets fit.

@@ -5,7 +5,7 @@
 use super::{Effort, client::Client, front::Front, median};
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, folder::Folder};
 use std::fs;
 

@@ -11,7 +11,7 @@ use super::{
 use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
 use serde::{Deserialize, Serialize};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, folder::Folder};
 
 /// The numbers of shards that are compared.

@@ -4,7 +4,7 @@ use super::spider;
 use crate::random::Random;
 use anyhow::{Context, Result};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Cluster, ClusterConfig, Server, sql};
 use std::fmt::Write as _;
 

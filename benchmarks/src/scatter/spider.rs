@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result};
 use mysql_async::Conn;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, server, sql, wait};
 use std::time::Duration;
 

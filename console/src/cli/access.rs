@@ -6,23 +6,24 @@ use super::{
     },
     arguments::Output,
     consent,
-    job::{moment, print_json},
+    job::print_json,
     operator_arguments::ApiArguments,
     shard::client,
     show::table,
 };
-use crate::{
-    api::{
-        handlers::{
-            Empty,
-            access::{RoleView, TokenRequest, TokenView, UserChange, UserRequest, UserView},
-            session::LinkView,
-        },
-        identity::SessionInfo,
-    },
+use shardline_admin::{
     exit::{Failure, Reason},
-    operations::view::Listing,
+    time::moment,
 };
+use shardline_api::{
+    handlers::{
+        Empty,
+        access::{RoleView, TokenRequest, TokenView, UserChange, UserRequest, UserView},
+        session::LinkView,
+    },
+    identity::SessionInfo,
+};
+use shardline_operations::view::Listing;
 use std::io::{IsTerminal, Read};
 
 /// The variable that has a new password.
@@ -99,7 +100,7 @@ fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
         Some(path) => Some(std::fs::read_to_string(path).map_err(failed)?),
         None => std::env::var(NEW_PASSWORD).ok(),
     };
-    Ok(text.map(|text| crate::config::environment::password_in(&text).to_owned()))
+    Ok(text.map(|text| shardline_config::environment::password_in(&text).to_owned()))
 }
 
 /// `shardline role list`.

@@ -6,21 +6,18 @@ use super::{
         AckArguments, AlarmListArguments, AlarmVerb, FormArgument, ReceiverArguments, ReceiverVerb,
         RuleArguments, RuleVerb, SilenceVerb,
     },
-    job::moment,
     shard::client,
     show::table,
 };
-use crate::{
-    alarms::{
-        Alarm, RuleSetting, Silence,
-        receiver::{Form, Receiver},
-    },
-    api::handlers::Empty,
-    exit::Failure,
-    operations::{
-        alarms::{AckRequest, RuleView, SilenceRequest},
-        view::Listing,
-    },
+use shardline_admin::{exit::Failure, time::moment};
+use shardline_api::handlers::Empty;
+use shardline_monitor::alarms::{
+    Alarm, RuleSetting, Silence,
+    receiver::{Form, Receiver},
+};
+use shardline_operations::{
+    alarms::{AckRequest, RuleView, SilenceRequest},
+    view::Listing,
 };
 
 /// Runs one verb.
@@ -188,7 +185,11 @@ async fn set_receiver(arguments: &ReceiverArguments) -> Result<(), Failure> {
         name: arguments.name.clone(),
         url: match &arguments.secret {
             Some(secret) => {
-                format!("{}#{}{secret}", arguments.url, crate::alarms::robot::SECRET_PREFIX)
+                format!(
+                    "{}#{}{secret}",
+                    arguments.url,
+                    shardline_monitor::alarms::robot::SECRET_PREFIX
+                )
             }
             None => arguments.url.clone(),
         },

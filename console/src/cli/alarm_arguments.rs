@@ -1,8 +1,8 @@
 //! What can be written on the command line about alarms.
 
 use super::{inspect_arguments::LanguageArgument, operator_arguments::ApiArguments};
-use crate::inspection::Level;
 use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
+use shardline_monitor::inspection::Level;
 
 /// `shardline alarm`.
 #[derive(Clone, Debug, Subcommand)]

@@ -3,17 +3,14 @@
 use super::{
     access::shown,
     approval_arguments::{ApprovalVerb, PolicyArguments},
-    job::moment,
     shard::client,
     show::table,
 };
-use crate::{
-    api::handlers::Empty,
-    exit::Failure,
-    operations::{
-        approvals::{Approval, ApprovalPolicy},
-        view::Listing,
-    },
+use shardline_admin::{exit::Failure, time::moment};
+use shardline_api::handlers::Empty;
+use shardline_operations::{
+    approvals::{Approval, ApprovalPolicy},
+    view::Listing,
 };
 
 /// Runs one verb.

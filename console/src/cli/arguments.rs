@@ -17,8 +17,9 @@ use super::{
     operator_arguments::{ApiArguments, JobVerbArguments, RebalanceVerb, ShardVerb},
     zone_arguments::ZoneVerb,
 };
-use crate::up::{listener::AdminTls, nodes::Admin};
+use crate::up::nodes::Admin;
 use clap::{Args, Parser, Subcommand, ValueEnum, builder::BoolishValueParser};
+use shardline_api::listener::AdminTls;
 use shardline_base::LogFormat;
 use shardline_meta_client::TlsFiles;
 use std::{net::SocketAddr, path::PathBuf};
@@ -402,7 +403,7 @@ pub struct ProxyArguments {
     )]
     pub listen: SocketAddr,
     /// User name on the shards' servers
-    #[arg(long, env = "SHARDLINE_BACKEND_USER", value_name = "NAME", default_value = crate::local::Account::USER)]
+    #[arg(long, env = "SHARDLINE_BACKEND_USER", value_name = "NAME", default_value = shardline_local::Account::USER)]
     pub backend_user: String,
     /// File with that user's password
     #[arg(long, env = "SHARDLINE_BACKEND_PASSWORD_FILE", value_name = "FILE")]

@@ -3,19 +3,17 @@
 use super::{
     access::{escaped, shown},
     access_arguments::{AuditListArguments, AuditVerb, AuditVerifyArguments},
-    job::moment,
     shard::client,
     show::table,
 };
-use crate::{
-    api::{
-        handlers::audit::{AuditVerdict, AuditView},
-        secret::hex,
-    },
+use shardline_admin::{
     exit::{Failure, Reason},
-    operations::view::Listing,
+    secret::hex,
+    time::moment,
 };
+use shardline_api::handlers::audit::{AuditVerdict, AuditView};
 use shardline_model::{access::AuditLine, audit};
+use shardline_operations::view::Listing;
 use std::{collections::BTreeMap, path::Path};
 
 /// Runs one verb.

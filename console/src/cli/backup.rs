@@ -7,24 +7,26 @@ use super::{
         BackupCreateArguments, BackupDeleteArguments, BackupVerb, BackupVerifyArguments,
         RestorePlanArguments, RestoreStartArguments, RestoreStatusArguments, RestoreVerb,
     },
-    backup_schedule, consent,
-    job::{moment, print_json},
+    backup_schedule,
+    client::ApiClient,
+    consent,
+    job::print_json,
     operator_arguments::WaitArguments,
     shard::client,
     show::{self, table},
 };
-use crate::{
-    api::client::ApiClient,
-    backup::{progress::ProgressView, seal::Identities},
-    exit::{Failure, Reason},
-    local::account::write_secret,
-    operations::{
-        backups::{BackupRequest, BackupView, FAILED, VerifyRequest},
-        restores::{RestorePlan, RestoreRequest, RestoreView},
-        view::Listing,
-    },
-};
 use serde::de::DeserializeOwned;
+use shardline_admin::{
+    exit::{Failure, Reason},
+    time::moment,
+};
+use shardline_backup::logical::{progress::ProgressView, seal::Identities};
+use shardline_local::account::write_secret;
+use shardline_operations::{
+    backups::{BackupRequest, BackupView, FAILED, VerifyRequest},
+    restores::{RestorePlan, RestoreRequest, RestoreView},
+    view::Listing,
+};
 use std::{
     io::{IsTerminal, Write},
     path::Path,
@@ -139,7 +141,7 @@ fn tell(progress: &ProgressView, terminal: bool) {
     };
     let line = format!("{step}{rows}, {}", show::bytes(*bytes));
     if terminal {
-        std::eprint!("\r\x1b[2K{}", crate::terminal::escaped(&line));
+        std::eprint!("\r\x1b[2K{}", shardline_admin::terminal::escaped(&line));
         std::io::stderr().flush().ok();
     } else {
         eprintln!("{line}");

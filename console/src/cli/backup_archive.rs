@@ -1,12 +1,15 @@
 //! `shardline backup archive`.
 
-use super::{access::shown, backup_arguments::ArchiveVerb, job::moment, shard::client, show};
-use crate::{
-    archive::{copies::fetch, record::Form},
-    backup::{bucket::Bucket, seal::Identities},
+use super::{access::shown, backup_arguments::ArchiveVerb, shard::client, show};
+use shardline_admin::{
     exit::{Failure, Reason},
-    operations::archives::{ArchiveSettings, ArchiveView},
+    time::moment,
 };
+use shardline_backup::{
+    archive::{copies::fetch, record::Form},
+    logical::{bucket::Bucket, seal::Identities},
+};
+use shardline_operations::archives::{ArchiveSettings, ArchiveView};
 
 const PATH: &str = "/api/v1/backup-archive";
 

@@ -3,16 +3,16 @@
 use super::{
     access::shown,
     backup_arguments::{ScheduleSetArguments, ScheduleVerb},
-    job::moment,
     shard::client,
     show::table,
 };
-use crate::{
+use shardline_admin::{
     exit::{Failure, Reason},
-    operations::{
-        schedules::{Schedule, ScheduleView},
-        view::Listing,
-    },
+    time::moment,
+};
+use shardline_operations::{
+    schedules::{Schedule, ScheduleView},
+    view::Listing,
 };
 
 const PATH: &str = "/api/v1/backup-schedules";

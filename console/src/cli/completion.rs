@@ -1,8 +1,8 @@
 //! `shardline completion` and `shardline manual`: what shells and `man` know of our verbs and flags.
 
 use super::arguments::{Cli, CompletionArguments, ManualArguments};
-use crate::exit::{Failure, Reason};
 use clap::CommandFactory;
+use shardline_admin::exit::{Failure, Reason};
 
 /// Prints the script of a shell.
 pub(super) fn run(arguments: &CompletionArguments) -> Result<(), Failure> {

@@ -3,31 +3,33 @@
 use super::{
     access::shown,
     arguments::Output,
+    client::ApiClient,
     configuration_arguments::{
         ApplyArguments, ConfigVerb, DiffArguments, HowArguments, PlanArguments, PlanOutput,
     },
     consent,
-    job::{moment, print_json},
+    job::print_json,
     operator_arguments::ApiArguments,
     shard::{client, client_of},
     show::{self, table},
 };
-use crate::{
-    api::{client::ApiClient, handlers::configuration::schema_of_file},
-    config::{
-        self, References, environment,
-        step::{By, Step},
-    },
+use serde::{Deserialize, Serialize};
+use shardline_admin::{
     exit::{Failure, Reason},
     format::{self, Marked, PLAN_FORMAT},
-    operations::{
-        configuration::{
-            ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
-        },
-        view::Listing,
-    },
+    time::moment,
 };
-use serde::{Deserialize, Serialize};
+use shardline_api::handlers::configuration::schema_of_file;
+use shardline_config::{
+    self as config, References, environment,
+    step::{By, Step},
+};
+use shardline_operations::{
+    configuration::{
+        ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
+    },
+    view::Listing,
+};
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -87,7 +89,7 @@ fn keep(path: &Path, request: &ConfigRequest, plan: &ConfigPlan) -> Result<(), F
     };
     let text = serde_json::to_string_pretty(&Marked { format: PLAN_FORMAT, value: &kept })
         .map_err(|e| Failure::new(Reason::Failed, e))?;
-    Ok(crate::local::account::write_secret(path, &text)?)
+    Ok(shardline_local::account::write_secret(path, &text)?)
 }
 
 /// Reads a plan file.

@@ -1,7 +1,7 @@
 //! Asks a person before something is done that cannot be taken back, or takes long to.
 
 use super::operator_arguments::ConsentArguments;
-use crate::exit::{Failure, Reason};
+use shardline_admin::exit::{Failure, Reason};
 use std::io::{IsTerminal, Write};
 
 /// Whether a person agrees: by `--yes`, or by typing `word`.

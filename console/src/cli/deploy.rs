@@ -9,28 +9,25 @@ use super::{
     job::print_json,
     shard::client_of,
 };
-use crate::{
-    api::handlers::session::LinkView,
-    config::{self, ClusterFile, Seed, seed},
-    deploy::{
-        facts, host,
-        layout::{self, HostLayout},
-        members,
-        remote::{Program, Remote},
-        rollout::{Rollout, StartOrder},
-    },
-    exit::{Failure, Reason, chain},
-    operations::{
-        configuration::{ApplyRequest, ApplyView, ConfigPlan},
-        view::Listing,
-        zones::{ZoneMembers, ZoneView},
-    },
-    up::sow,
+use crate::deploy::{
+    facts, host,
+    layout::{self, HostLayout},
+    members,
+    remote::{Program, Remote},
+    rollout::{Rollout, StartOrder},
 };
 use serde::de::DeserializeOwned;
-use shardline_base::Shutdown;
+use shardline_admin::exit::{Failure, Reason};
+use shardline_api::handlers::session::LinkView;
+use shardline_base::{Shutdown, chain};
+use shardline_config::{self as config, ClusterFile, Seed, bootstrap as sow, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_model::version::ClusterVersion;
+use shardline_operations::{
+    configuration::{ApplyRequest, ApplyView, ConfigPlan},
+    view::Listing,
+    zones::{ZoneMembers, ZoneView},
+};
 use std::{collections::BTreeMap, env, io::Read, path::Path};
 
 /// The longest order or body, in bytes.

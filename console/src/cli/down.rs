@@ -2,12 +2,12 @@
 //! folder when asked to.
 
 use super::arguments::DownArguments;
-use crate::{
-    exit::{Failure, Reason},
-    local::leftover,
-    up::folder::{Folder, FolderLock},
-};
 use rustix::process::Signal;
+use shardline_admin::exit::{Failure, Reason};
+use shardline_local::{
+    directory::{Folder, FolderLock},
+    leftover,
+};
 use std::time::{Duration, Instant};
 
 /// How long the running process may take to drain and stop its servers.

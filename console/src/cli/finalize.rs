@@ -3,12 +3,10 @@
 use super::{
     arguments::Output, consent, deploy_arguments::FinalizeArguments, job, shard::client_of,
 };
-use crate::{
-    api::handlers::Empty,
-    exit::{Failure, Reason},
-    operations::{cluster::ClusterView, upgrade::ClusterVersionView},
-};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_api::handlers::Empty;
 use shardline_model::version::ClusterVersion;
+use shardline_operations::{cluster::ClusterView, upgrade::ClusterVersionView};
 
 /// Raises the cluster version, after the operator has confirmed that rollback ends here.
 pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {

@@ -8,19 +8,22 @@ use super::{
         ChecksArguments, DiffArguments, FormatArguments, InspectArguments, InspectScheduleVerb,
         InspectVerb, LanguageArgument, ReportFormat,
     },
-    job::{moment, print_json},
+    job::print_json,
     operator_arguments::ApiArguments,
     shard::client,
     show::table,
 };
-use crate::{
+use shardline_admin::{
     exit::{Failure, Reason},
-    inspection::{Finding, Level, Report, checks::CheckView, document, report::Difference},
-    operations::{
-        inspection_schedule::{InspectionSchedule, InspectionScheduleView},
-        inspections::{InspectRequest, ReportLine},
-        view::Listing,
-    },
+    time::moment,
+};
+use shardline_monitor::inspection::{
+    Finding, Level, Report, checks::CheckView, document, report::Difference,
+};
+use shardline_operations::{
+    inspection_schedule::{InspectionSchedule, InspectionScheduleView},
+    inspections::{InspectRequest, ReportLine},
+    view::Listing,
 };
 
 /// Runs one verb.

@@ -1,8 +1,8 @@
 //! What can be written on the command line about inspections.
 
 use super::operator_arguments::ApiArguments;
-use crate::inspection::{Language, Level};
 use clap::{Args, Subcommand, ValueEnum};
+use shardline_monitor::inspection::{Language, Level};
 
 /// `shardline inspect`.
 #[derive(Clone, Debug, Subcommand)]

@@ -3,22 +3,21 @@
 
 use super::{
     arguments::Output,
+    client::ApiClient,
     operator_arguments::{JobVerbArguments, WaitArguments},
     shard::client,
     show::{self, table},
 };
-use crate::{
-    api::client::ApiClient,
-    exit::{Failure, Reason},
-    operations::{EventView, JobView, view::Listing},
-};
 use serde::Serialize;
+use shardline_admin::{
+    exit::{Failure, Reason},
+    time::moment,
+};
+use shardline_operations::{EventView, JobView, view::Listing};
 use std::{
     io::{IsTerminal, Write},
     time::{Duration, Instant},
 };
-
-pub(super) use crate::moment::moment;
 
 /// Between two looks.
 const LOOK_PAUSE: Duration = Duration::from_millis(300);
@@ -216,7 +215,7 @@ fn bar(job: &JobView) {
         Some(_) => ("", ""),
     };
     let progress = show::progress(job);
-    std::eprint!("\r\x1b[2K{colour}{bar}{plain} {}", crate::terminal::escaped(&progress));
+    std::eprint!("\r\x1b[2K{colour}{bar}{plain} {}", shardline_admin::terminal::escaped(&progress));
     std::io::stderr().flush().ok();
 }
 

@@ -3,7 +3,6 @@
 use super::{
     access::{escaped, shown},
     deploy,
-    job::moment,
     live_arguments::{
         ClusterVerb, DatabaseVerb, ExplainArguments, HeatArguments, SessionVerb, StatisticsVerb,
         StreamVerb, TableArguments, TableVerb, TransactionVerb,
@@ -11,22 +10,23 @@ use super::{
     shard::client,
     show::{bytes, count, table},
 };
-use crate::{
-    api::handlers::live::{ExplainRequest, KillRequest, Killed},
+use shardline_admin::{
     exit::{Failure, Reason},
-    operations::{
-        advice::{KeyAdvice, KeyCandidate},
-        capacity::CapacityView,
-        cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
-        heat::HeatView,
-        live::{
-            DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow,
-            ShardTimeView, SlowView, TransactionRow,
-        },
-        streams::StreamView,
-        tables::{DatabaseView, TableView},
-        view::Listing,
+    time::moment,
+};
+use shardline_api::handlers::live::{ExplainRequest, KillRequest, Killed};
+use shardline_operations::{
+    advice::{KeyAdvice, KeyCandidate},
+    capacity::CapacityView,
+    cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
+    heat::HeatView,
+    live::{
+        DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow, ShardTimeView,
+        SlowView, TransactionRow,
     },
+    streams::StreamView,
+    tables::{DatabaseView, TableView},
+    view::Listing,
 };
 
 /// How many characters of a statement a table shows.

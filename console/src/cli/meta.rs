@@ -1,18 +1,13 @@
 //! `shardline meta`: one metadata node.
 
 use super::arguments::MetaArguments;
-use crate::{
-    config::{self, Seed, seed},
-    exit::{Failure, Reason, chain},
-    operations::upgrade,
-    up::{
-        admin::Readiness,
-        nodes::{self, Parts},
-        sow,
-    },
-};
-use shardline_base::{BackoffConfig, Shutdown};
+use crate::up::nodes::{self, Parts};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_api::server::Readiness;
+use shardline_base::{BackoffConfig, Shutdown, chain};
+use shardline_config::{self as config, Seed, bootstrap as sow, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_operations::upgrade;
 use std::{collections::BTreeMap, env, time::Duration};
 
 /// How long the node may take to stop.

@@ -19,6 +19,7 @@ mod audit;
 mod backup;
 mod backup_archive;
 mod backup_schedule;
+pub mod client;
 mod completion;
 pub(crate) mod configuration;
 mod consent;
@@ -41,10 +42,10 @@ mod zone;
 
 pub use arguments::Cli;
 
-use crate::exit::{Failure, Reason};
 use access_arguments::RoleVerb;
 use arguments::{LogArguments, Verb};
 use clap::Parser;
+use shardline_admin::exit::{Failure, Reason};
 use shardline_base::{Telemetry, TelemetryConfig};
 use std::{
     ffi::OsString,
@@ -55,7 +56,7 @@ use std::{
 
 /// Runs the program with its arguments and gives its exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
-    if arguments.get(1).is_some_and(|verb| verb == crate::local::child::EXEC_VERB) {
+    if arguments.get(1).is_some_and(|verb| verb == shardline_local::child::EXEC_VERB) {
         return exec_child(&arguments[2..]);
     }
     let cli = match Cli::try_parse_from(arguments) {
@@ -138,14 +139,14 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// `exec-child PARENT PROGRAM ARGUMENT...`: see [`crate::local::child`].
+/// `exec-child PARENT PROGRAM ARGUMENT...`: see [`shardline_local::child`].
 fn exec_child(arguments: &[OsString]) -> ExitCode {
     let parent = arguments.first().and_then(|pid| pid.to_str()?.parse().ok());
     let (Some(parent), Some(program)) = (parent, arguments.get(1)) else {
         return Failure::new(Reason::Usage, "exec-child is for shardline's own use").report();
     };
     let program = Path::new(program);
-    let error = crate::local::child::become_child(parent, program, &arguments[2..]);
+    let error = shardline_local::child::become_child(parent, program, &arguments[2..]);
     Failure::new(Reason::Failed, format!("cannot run {}: {error}", program.display())).report()
 }
 
@@ -153,7 +154,7 @@ fn exec_child(arguments: &[OsString]) -> ExitCode {
 fn telemetry(log: &LogArguments) -> Result<Telemetry, Failure> {
     TelemetryConfig { format: log.log_format, filter: log.log.clone() }
         .build()
-        .map_err(|error| Failure::new(Reason::Usage, crate::exit::chain(&error)))
+        .map_err(|error| Failure::new(Reason::Usage, shardline_base::chain(&error)))
 }
 
 /// A runtime with `workers` threads named `name`.
@@ -166,4 +167,22 @@ fn runtime(name: &'static str, workers: usize) -> Result<tokio::runtime::Runtime
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Reason::Failed, format!("cannot start threads: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_operation_has_a_command() {
+        let cli = <Cli as clap::CommandFactory>::command();
+        for endpoint in shardline_api::handlers::all() {
+            let mut command = &cli;
+            for word in endpoint.cli.split(' ') {
+                let found = command.find_subcommand(word);
+                command = found.unwrap_or_else(|| panic!("{endpoint:?}: no {:?}", endpoint.cli));
+            }
+            assert!(!command.has_subcommands(), "{endpoint:?}: {} is not whole", endpoint.cli);
+        }
+    }
 }

@@ -1,8 +1,8 @@
 //! What can be written on the command line about shards, data on the move, and jobs.
 
 use super::arguments::{DirArguments, Output};
-use crate::operations::{PlanRequest, ThrottleRequest, UntilRequest};
 use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
+use shardline_operations::{PlanRequest, ThrottleRequest, UntilRequest};
 use shardline_rebalancer::plan::Measure;
 use std::path::PathBuf;
 

@@ -1,17 +1,14 @@
 //! `shardline proxy`: one proxy.
 
 use super::arguments::ProxyArguments;
-use crate::{
-    config::{self, SharedSettings, seed},
-    exit::{Failure, Reason, chain},
-    up::{
-        admin::Readiness,
-        nodes::{self, Parts},
-    },
-};
-use shardline_base::Shutdown;
+use crate::up::nodes::{self, Parts};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_api::server::Readiness;
+use shardline_backend::config::BackendAccount;
+use shardline_base::{Shutdown, chain};
+use shardline_config::{self as config, SharedSettings, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
-use shardline_proxy::config::{BackendAccount, ClientTls, ProxyConfig};
+use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{env, fs, time::Duration};
 
 /// How long the HTTP port may take to stop.
@@ -75,7 +72,7 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
     };
     let backend = BackendAccount {
         user: arguments.backend_user.clone(),
-        password: crate::config::environment::password_in(&password).to_owned(),
+        password: shardline_config::environment::password_in(&password).to_owned(),
     };
     let mut config = ProxyConfig::new(arguments.listen, backend);
     if let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) {

@@ -11,11 +11,11 @@ use super::{
     shard::client,
     show,
 };
-use crate::{
+use shardline_admin::{
     exit::{Failure, Reason},
     format::{self, Marked, PLAN_FORMAT},
-    operations::{JobVerb, JobView, StartRequest, Started},
 };
+use shardline_operations::{JobVerb, JobView, StartRequest, Started};
 use shardline_rebalancer::plan::RebalancePlan;
 use std::path::Path;
 

@@ -11,16 +11,14 @@ use super::{
     shard::{client, print_shard},
     show::table,
 };
-use crate::{
-    exit::Failure,
-    operations::{
-        ShardView,
-        replicas::{
-            AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
-        },
-        view::Listing,
+use shardline_admin::exit::Failure;
+use shardline_failover::Switched;
+use shardline_operations::{
+    ShardView,
+    replicas::{
+        AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
     },
-    supervisor::Switched,
+    view::Listing,
 };
 
 pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Failure> {

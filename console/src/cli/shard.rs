@@ -2,6 +2,7 @@
 
 use super::{
     arguments::Output,
+    client::{ApiClient, ApiPlace},
     consent,
     job::{print_json, wait_for_all, watch},
     operator_arguments::{
@@ -10,12 +11,9 @@ use super::{
     replica,
     show::{self, table},
 };
-use crate::{
-    api::client::{ApiClient, ApiPlace},
-    exit::Failure,
-    operations::{
-        PlanRequest, ShardView, StartRequest, Started, joining::AddRequest, view::Listing,
-    },
+use shardline_admin::exit::Failure;
+use shardline_operations::{
+    PlanRequest, ShardView, StartRequest, Started, joining::AddRequest, view::Listing,
 };
 use shardline_rebalancer::plan::RebalancePlan;
 

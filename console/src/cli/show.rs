@@ -1,11 +1,9 @@
 //! How things look on a terminal: tables, sizes, plans, jobs.
 
-use super::{
-    arguments::Output,
-    job::{moment, print_json},
-};
-use crate::{exit::Failure, operations::JobView};
+use super::{arguments::Output, job::print_json};
 use comfy_table::{Table, presets};
+use shardline_admin::{exit::Failure, time::moment};
+use shardline_operations::JobView;
 use shardline_rebalancer::plan::{
     RebalancePlan,
     forecast::{Forecast, Spread},

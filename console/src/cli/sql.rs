@@ -2,11 +2,10 @@
 //! none, a plain prompt of our own.
 
 use super::arguments::SqlArguments;
-use crate::{
-    exit::{Failure, Reason, chain},
-    up::folder::Folder,
-};
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::chain;
+use shardline_local::directory::Folder;
 use std::{
     io::{BufRead, IsTerminal, Write},
     os::unix::process::CommandExt,

@@ -2,16 +2,14 @@
 //! answer.
 
 use super::arguments::{Output, StatusArguments};
-use crate::{
-    exit::{Failure, Reason, chain},
-    operations::upgrade::ClusterVersionView,
-    up::folder::Folder,
-};
 use comfy_table::{Table, presets};
 use serde::Serialize;
-use shardline_base::Shutdown;
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::{Shutdown, chain};
+use shardline_local::directory::Folder;
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole};
 use shardline_model::catalog::{Catalog, ServerAddress};
+use shardline_operations::upgrade::ClusterVersionView;
 use std::time::{Duration, Instant};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 

@@ -1,21 +1,18 @@
 //! `shardline up`: checks what can be checked first, then runs the cluster.
 
 use super::arguments::UpArguments;
-use crate::{
-    archive::bring::Past,
-    config,
+use crate::up::{cluster::Cluster, detach, plan::Wishes, summary};
+use shardline_admin::{
     exit::{Failure, Reason},
-    local::Programs,
-    moment::parse_ms,
-    up::{
-        cluster::Cluster,
-        detach,
-        folder::{Folder, RunState},
-        plan::Wishes,
-        summary,
-    },
+    time::parse_ms,
 };
-use shardline_proxy::distributed::unsupported_server;
+use shardline_backup::archive::bring::Past;
+use shardline_config as config;
+use shardline_local::{
+    Programs,
+    directory::{Folder, RunState},
+};
+use shardline_mysql::version::unsupported_server;
 use std::{env, path::PathBuf, time::Duration};
 
 /// How long a process that has just taken the folder may take to say what it runs.

@@ -1,13 +1,11 @@
 //! `shardline zone`.
 
 use super::{access::shown, consent, shard::client, show::table, zone_arguments::ZoneVerb};
-use crate::{
-    api::handlers::Empty,
-    exit::{Failure, Reason},
-    operations::{
-        view::Listing,
-        zones::{ZoneMembers, ZoneSwitched, ZoneView},
-    },
+use shardline_admin::exit::{Failure, Reason};
+use shardline_api::handlers::Empty;
+use shardline_operations::{
+    view::Listing,
+    zones::{ZoneMembers, ZoneSwitched, ZoneView},
 };
 
 const PATH: &str = "/api/v1/zones";

@@ -1,8 +1,9 @@
 //! What a host is like, and what speaks against putting a cluster on it.
 
 use super::{files, plan::HostPlan};
-use crate::{exit::Failure, local::Programs, ports};
 use serde::{Deserialize, Serialize};
+use shardline_admin::exit::Failure;
+use shardline_local::{Programs, ports};
 use std::path::Path;
 
 /// What a host says of itself.
@@ -52,7 +53,7 @@ pub fn look(plan: &HostPlan) -> Result<Facts, Failure> {
         taken: taken.collect(),
         installed,
         previous: files::previous(),
-        unix_s: crate::operations::unix_s(),
+        unix_s: shardline_base::unix_s(),
     })
 }
 
@@ -93,7 +94,8 @@ pub fn problems(plan: &HostPlan, facts: &Facts, unix_s: u64) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{deploy::layout, local::settings::ServerTuning};
+    use crate::deploy::layout;
+    use shardline_local::settings::ServerTuning;
     use std::collections::BTreeMap;
 
     fn plan() -> HostPlan {

@@ -4,11 +4,11 @@ use super::{
     plan::{FORMAT, HostPlan, Order, Part, Secrets, ServerPart},
     units,
 };
-use crate::{
-    certificates::Authority,
+use shardline_admin::{
     exit::{Failure, Reason},
-    local::{Programs, account::random_hex},
+    secret::random,
 };
+use shardline_local::{Programs, certificates::Authority};
 use shardline_model::version::NewerFormat;
 use std::{
     collections::BTreeSet,
@@ -128,7 +128,7 @@ fn write_secrets(order: &Order, known: Option<&HostPlan>, owner: &Owner) -> Resu
         new = true;
     }
     if !Path::new(TOKEN).is_file() {
-        put(TOKEN, &random_hex(TOKEN_BYTES)?, For::Program, owner)?;
+        put(TOKEN, &random(TOKEN_BYTES)?, For::Program, owner)?;
     }
     Ok(new)
 }
@@ -186,7 +186,7 @@ pub(crate) fn read_plan(path: &Path) -> Result<Option<HostPlan>, Failure> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed("read", &name, error)),
     };
-    crate::format::check(&name, &text, FORMAT)?;
+    shardline_admin::format::check(&name, &text, FORMAT)?;
     serde_json::from_slice(&text).map(Some).map_err(|error| {
         Failure::new(Reason::Failed, format!("{name} is not understood: {error}"))
             .hint("bring it back from a backup, or use the program that wrote it")

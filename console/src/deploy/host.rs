@@ -4,19 +4,18 @@ use super::{
     files, layout, members,
     plan::{HostPlan, Order, Part, Secrets, ServerPart},
 };
-use crate::{
-    exit::{Failure, Reason, chain},
-    local::{
-        Account, Programs, ServerSettings, Template, account::EVERYWHERE, settings::REDO_LOG_MIB,
-    },
-    operations::upgrade,
-    supervisor::Supervisor,
-    up::{nodes::roots, sow},
-};
+use crate::up::nodes::roots;
 use serde::{Deserialize, Serialize};
-use shardline_base::Shutdown;
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::{Shutdown, chain};
+use shardline_config::bootstrap as sow;
+use shardline_failover::Supervisor;
+use shardline_local::{
+    Account, Programs, ServerSettings, Template, account::EVERYWHERE, settings::REDO_LOG_MIB,
+};
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, TlsFiles};
 use shardline_model::{change::Change, version::ClusterVersion};
+use shardline_operations::upgrade;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -200,7 +199,7 @@ pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
         sow::propose(&meta, changes).await?;
     }
     let account = Account::load_or_create(Path::new(files::PASSWORD))?;
-    let login = shardline_rebalancer::driver::Account {
+    let login = shardline_mysql::account::Account {
         user: account.user,
         password: account.password,
         roots: Some(roots(Path::new(files::AUTHORITY))?),
@@ -243,7 +242,8 @@ pub fn become_server(name: &str) -> Failure {
         let settings = settings(&plan, server, &programs);
         let account = Account::load_or_create(Path::new(files::PASSWORD))?;
         for folder in settings.data_dir.parent().into_iter().chain([&*settings.temporary_dir()]) {
-            fs::create_dir_all(folder).map_err(crate::local::LocalError::file("create", folder))?;
+            fs::create_dir_all(folder)
+                .map_err(shardline_local::LocalError::file("create", folder))?;
         }
         Template::prepare(&programs, &settings.data_dir, &account, &EVERYWHERE)?;
         let mut command = Command::new(&programs.server);

@@ -4,14 +4,12 @@ use super::{
     files,
     plan::{FORMAT, HostPlan, META_PORT, SQL_PORT, ServerPart},
 };
-use crate::{
-    config::{
-        ClusterFile, ShardsSpec,
-        file::ShardSpec,
-        seed::{SeedShard, server_address},
-    },
-    local::settings::ServerTuning,
+use shardline_config::{
+    ClusterFile, ShardsSpec,
+    file::ShardSpec,
+    seed::{SeedShard, server_address},
 };
+use shardline_local::settings::ServerTuning;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
@@ -181,7 +179,7 @@ mod tests {
 
     fn layout(hosts: &str, shards: &str) -> Result<Vec<HostLayout>, String> {
         let text = format!("apiVersion: shardline/v1\nhosts: {hosts}\nshards: {shards}\n");
-        of(&crate::config::parse(&text, |_| None).map_err(|fault| fault.message)?)
+        of(&shardline_config::parse(&text, |_| None).map_err(|fault| fault.message)?)
     }
 
     const THREE: &str =

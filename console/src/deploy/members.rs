@@ -1,7 +1,8 @@
 //! Which nodes the metadata service has: changed while it works.
 
 use super::host::{PAUSE, SETTLE_MAX, behind};
-use crate::exit::{Failure, Reason, chain};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::chain;
 use shardline_meta_client::{ClusterStatus, MetaClient, NodeRole};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,7 @@
 //! What one host is told to be.
 
-use crate::{certificates::Authority, local::settings::ServerTuning};
 use serde::{Deserialize, Serialize};
+use shardline_local::{certificates::Authority, settings::ServerTuning};
 use std::{
     collections::BTreeMap,
     fmt,

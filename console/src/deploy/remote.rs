@@ -1,8 +1,8 @@
 //! A host as the operator reaches it: through `ssh`, whose own configuration, keys and agents hold.
 
 use super::{files, layout::HostLayout};
-use crate::exit::{Failure, Reason};
 use serde::{Serialize, de::DeserializeOwned};
+use shardline_admin::exit::{Failure, Reason};
 use std::{
     path::{Path, PathBuf},
     process::Stdio,

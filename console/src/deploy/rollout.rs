@@ -8,12 +8,9 @@ use super::{
     remote::{Program, Remote},
     versions,
 };
-use crate::{
-    certificates::Authority,
-    exit::{Failure, Reason},
-    local::Account,
-};
 use futures_util::future::{join_all, try_join_all};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_local::{Account, certificates::Authority};
 use shardline_model::change::Change;
 use std::{collections::BTreeSet, path::Path};
 
@@ -109,7 +106,7 @@ impl Rollout {
     /// # Errors
     /// All that speaks against it, on all hosts.
     pub fn check(&self) -> Result<(), Failure> {
-        let now = crate::operations::unix_s();
+        let now = shardline_base::unix_s();
         let found: Vec<String> = self
             .hosts
             .iter()

@@ -1,7 +1,7 @@
 //! Checks, before any host is touched, that a build can run at the cluster's version.
 
 use super::remote::Remote;
-use crate::exit::{Failure, Reason};
+use shardline_admin::exit::{Failure, Reason};
 use shardline_model::version::ClusterVersion;
 
 /// Fails if `target`, a build that is staged on the host, is older than the cluster version.

@@ -2,29 +2,31 @@
 //! this order and stopped in the reverse one.
 
 use super::{
-    admin::Readiness,
-    folder::{CONSOLE_TOKEN, Folder, FolderState, RunState},
     nodes::{self, Parts},
-    past, plan,
-    servers::{self, LocalShards, Servers},
-    sow, summary, tls,
+    past, plan, summary, tls,
 };
-use crate::{
-    archive::bring::Past,
-    backup::session::settled,
-    config::{ClusterFile, SharedSettings, seed},
-    demo,
-    exit::{Failure, Reason, chain},
-    local::{Account, Programs},
-    moment::moment,
-    operations::{Operations, servers::Server},
-    ports::HeldPorts,
-    supervisor::Supervisor,
-};
+use crate::demo;
 use mysql_async::{Opts, OptsBuilder, prelude::Queryable};
-use shardline_base::{Policy, Shutdown, Tasks, Telemetry};
+use shardline_admin::{
+    exit::{Failure, Reason},
+    server::Server,
+    time::moment,
+};
+use shardline_api::server::Readiness;
+use shardline_backend::config::BackendAccount;
+use shardline_backup::{archive::bring::Past, logical::session::settled};
+use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
+use shardline_config::{ClusterFile, SharedSettings, bootstrap as sow, seed};
+use shardline_failover::Supervisor;
+use shardline_local::{
+    Account, Programs,
+    directory::{CONSOLE_TOKEN, Folder, FolderState, RunState},
+    ports::HeldPorts,
+    servers::{self, LocalShards, Servers},
+};
 use shardline_meta_client::{ClientConfig, MetaClient};
-use shardline_proxy::config::{BackendAccount, ClientTls, ProxyConfig};
+use shardline_operations::Operations;
+use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
@@ -345,9 +347,9 @@ async fn refuse_unsupported(seed: &seed::Seed, account: &Account) -> Result<(), 
     Ok(())
 }
 
-fn login(account: &Account) -> shardline_rebalancer::driver::Account {
+fn login(account: &Account) -> shardline_mysql::account::Account {
     let (user, password) = (account.user.clone(), account.password.clone());
-    shardline_rebalancer::driver::Account { user, password, roots: None }
+    shardline_mysql::account::Account { user, password, roots: None }
 }
 
 fn loopback(port: u16) -> SocketAddr {

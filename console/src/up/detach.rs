@@ -1,11 +1,9 @@
 //! `--detach`: the same command again in the background, and a foreground that waits
 //! until it is ready or has failed.
 
-use super::{
-    folder::{Folder, RunState},
-    summary,
-};
-use crate::exit::{Failure, Reason};
+use super::summary;
+use shardline_admin::exit::{Failure, Reason};
+use shardline_local::directory::{Folder, RunState};
 use std::{
     ffi::OsString,
     fs,
@@ -25,7 +23,7 @@ pub fn run(
     patience: Duration,
 ) -> Result<(), Failure> {
     let logs = folder.path("logs");
-    fs::create_dir_all(&logs).map_err(crate::local::LocalError::file("create", &logs))?;
+    fs::create_dir_all(&logs).map_err(shardline_local::LocalError::file("create", &logs))?;
     let log = logs.join("shardline.log");
     let errors = logs.join("start-errors.log");
     let mut child = spawn(&log, &errors, arguments)?;

@@ -1,25 +1,25 @@
 //! One metadata node or one proxy with its HTTP port: the parts that `up` puts into one
 //! process and that `shardline meta` and `shardline proxy` run alone.
 
-use super::{
-    admin::{self, Readiness},
-    listener::{self, AdminTls},
-};
-use crate::{
-    api::{Api, ApiSettings, secret},
-    config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings},
-    exit::{Failure, Reason, chain},
-    operations::Operations,
-    supervisor::Supervisor,
-};
 use parking_lot::Mutex;
-use shardline_base::{Policy, Shutdown, Tasks, Telemetry};
-use shardline_meta_client::MetaClient;
-use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency, ReadFrom};
-use shardline_rebalancer::{
-    Settings,
-    driver::{Account, Driver},
+use shardline_admin::{
+    exit::{Failure, Reason},
+    secret,
 };
+use shardline_api::{
+    Api, ApiSettings,
+    listener::{self, AdminTls},
+    server::{self as admin, Readiness},
+};
+use shardline_backend::config::ReadFrom;
+use shardline_base::{Policy, Shutdown, Tasks, Telemetry, chain};
+use shardline_config::{NetworkSpec, ReadLevel, ReadSource, SettingsSpec, SharedSettings};
+use shardline_failover::Supervisor;
+use shardline_meta_client::MetaClient;
+use shardline_mysql::account::Account;
+use shardline_operations::Operations;
+use shardline_proxy::config::{ClientTls, ProxyConfig, ReadConsistency};
+use shardline_rebalancer::{Settings, driver::Driver};
 use shardline_wire::tls::Roots;
 use std::{
     future::Future,
@@ -168,7 +168,7 @@ fn local_token(path: &std::path::Path) -> Result<secret::SecretHash, Failure> {
         Ok(_) => return Err(Failure::new(Reason::Usage, format!("{} is empty", path.display()))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let token = format!("local_{}", secret::fresh()?);
-            crate::local::account::write_secret(path, &token)?;
+            shardline_local::account::write_secret(path, &token)?;
             token
         }
         Err(error) => {
@@ -297,7 +297,7 @@ pub fn apply(config: &mut ProxyConfig, shared: &SharedSettings) {
     }
 }
 
-fn apply_limits(limits: &mut shardline_proxy::config::Limits, wanted: &crate::config::Limits) {
+fn apply_limits(limits: &mut shardline_proxy::config::Limits, wanted: &shardline_config::Limits) {
     let set = |target: &mut usize, wanted: Option<usize>| *target = wanted.unwrap_or(*target);
     set(&mut limits.client_connections_max, wanted.sessions_max);
     set(&mut limits.backend_connections_max, wanted.shard_connections_max);

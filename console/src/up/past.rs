@@ -1,13 +1,16 @@
 //! A cluster that begins as another one was: its servers are loaded from an archive before anybody else sees them, and
 //! its metadata service gets the catalog of that moment.
 
-use super::folder::{Folder, FolderState};
-use crate::{
-    archive::bring::{Home, Past, lives, transplanted},
-    config::Seed,
-    exit::{Failure, Reason, chain},
-    local::{Account, Programs},
-    operations::servers::{Server, number},
+use shardline_admin::{
+    exit::{Failure, Reason},
+    server::{Server, number},
+};
+use shardline_backup::archive::bring::{Home, Past, lives, transplanted};
+use shardline_base::chain;
+use shardline_config::Seed;
+use shardline_local::{
+    Account, Programs,
+    directory::{Folder, FolderState},
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{
@@ -83,7 +86,7 @@ pub(super) async fn bring(
         let scratch = folder.path("shards").join(&shard.name).join("past");
         homes.insert(shard.id, Home { address: own.primary.clone(), scratch });
     }
-    let login = shardline_rebalancer::driver::Account {
+    let login = shardline_mysql::account::Account {
         user: account.user.clone(),
         password: account.password.clone(),
         roots: None,

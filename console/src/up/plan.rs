@@ -1,19 +1,18 @@
 //! What a run of `up` will be: how many shards, on which ports. A new cluster follows the
 //! command line and `cluster.yaml`; an old one what its folder remembers.
 
-use super::folder::{Folder, FolderState, LocalReplica, LocalShard};
-use crate::{
-    config::{ClusterFile, Seed, seed},
-    exit::{Failure, Reason},
-    local::settings::ServerTuning,
-    ports::{HeldPorts, WantedPort},
+use shardline_admin::exit::{Failure, Reason};
+use shardline_config::{ClusterFile, Seed, seed};
+use shardline_local::{
+    directory::{Folder, FolderState, LocalReplica, LocalShard, first_server_port},
+    ports::{HeldPorts, SHARD_PORT, WantedPort},
+    settings::ServerTuning,
 };
 
 /// First choices of ports.
 const SQL_PORT: u16 = 4306;
 const CONSOLE_PORT: u16 = 4380;
 const META_PORT: u16 = 4390;
-const SHARD_PORT: u16 = 4311;
 /// Shards of a new cluster when nobody says.
 const SHARDS: u32 = 3;
 /// Servers that have no rows and compute for them.
@@ -158,11 +157,6 @@ fn refuse_other_replicas(wanted: Option<u32>, state: &FolderState) -> Result<(),
     }
 }
 
-/// Returns the port at which the search begins when a cluster needs one for another server.
-pub(super) fn first_server_port(state: &FolderState) -> u16 {
-    state.shards.iter().map(|shard| shard.port).min().unwrap_or(SHARD_PORT)
-}
-
 fn add_replicas(state: &mut FolderState, count: u32) {
     let (mut server_id, port) = (state.free_server_id(), first_server_port(state));
     for shard in state.shards.iter_mut().filter(|shard| !shard.computes) {
@@ -302,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_file_that_contradicts_a_flag_is_refused() {
-        let file = crate::config::parse("apiVersion: shardline/v1\nshards: 4\n", |_| None);
+        let file = shardline_config::parse("apiVersion: shardline/v1\nshards: 4\n", |_| None);
         let parent = tempfile::tempdir().expect("tempdir");
         let folder = Folder::open_or_take(parent.path()).expect("taken");
         let flag = Wishes { shards: Some(2), ..wishes() };

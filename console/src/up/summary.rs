@@ -1,6 +1,6 @@
 //! What a person reads when the cluster is ready: every line can be pasted.
 
-use super::folder::{Folder, RunState};
+use shardline_local::directory::{Folder, RunState};
 
 /// The lines to paste.
 pub fn lines(folder: &Folder, run: &RunState, link: Option<&str>) -> String {

@@ -1,8 +1,8 @@
 //! The certificate that a local cluster shows to MySQL clients: made once, signed by an
 //! authority of its own whose certificate clients can be given (`tls/ca.pem`).
 
-use super::folder::Folder;
-use crate::{certificates::Authority, exit::Failure, local::account::write_secret};
+use shardline_admin::exit::Failure;
+use shardline_local::{account::write_secret, certificates::Authority, directory::Folder};
 use std::{fs, path::PathBuf};
 
 /// The files of the certificate.
@@ -30,7 +30,7 @@ pub fn load_or_create(folder: &Folder) -> Result<TlsPaths, Failure> {
     }
     let authority = Authority::generate()?;
     let made = authority.sign(&["localhost", "127.0.0.1", "::1"].map(str::to_owned))?;
-    fs::create_dir_all(&dir).map_err(crate::local::LocalError::file("create", &dir))?;
+    fs::create_dir_all(&dir).map_err(shardline_local::LocalError::file("create", &dir))?;
     write_secret(&paths.authority, &authority.certificate)?;
     write_secret(&paths.certificate, &made.certificate)?;
     write_secret(&paths.key, &made.key)?;

@@ -60,6 +60,11 @@ impl Clock for ManualClock {
     }
 }
 
+/// The system time, in seconds since the Unix epoch.
+pub fn unix_s() -> u64 {
+    SystemClock.unix_ms() / 1_000
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,7 @@
 
 mod backoff;
 mod clock;
+mod error;
 #[cfg(feature = "fault-points")]
 mod fault;
 mod restart;
@@ -16,7 +17,8 @@ mod tasks;
 mod telemetry;
 
 pub use backoff::{Backoff, BackoffConfig};
-pub use clock::{Clock, ManualClock, SystemClock};
+pub use clock::{Clock, ManualClock, SystemClock, unix_s};
+pub use error::chain;
 #[cfg(feature = "fault-points")]
 pub use fault::FaultPlan;
 pub use restart::{TaskPanic, last_panic, restarting};

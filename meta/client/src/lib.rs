@@ -22,8 +22,10 @@ mod watcher;
 
 #[cfg(test)]
 mod codec_tests;
+pub mod difference;
 #[cfg(test)]
 mod frame_tests;
+pub mod panic;
 #[cfg(test)]
 mod replica_tests;
 

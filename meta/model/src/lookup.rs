@@ -26,6 +26,11 @@ impl Catalog {
         self.databases.values().flat_map(|database| database.tables.values())
     }
 
+    /// The name of a shard, or its id if the shard no longer exists.
+    pub fn shard_name(&self, shard: ShardId) -> String {
+        self.shards.get(&shard).map_or_else(|| shard.to_string(), |found| found.name.clone())
+    }
+
     /// A shard by its name (without regard to case, as statements write it).
     pub fn shard_named(&self, name: &str) -> Option<&Arc<Shard>> {
         self.shards.values().find(|shard| shard.name.eq_ignore_ascii_case(name))

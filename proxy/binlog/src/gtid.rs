@@ -1,6 +1,7 @@
 //! Global transaction ids: MariaDB's `domain-server-sequence` and MySQL's `uuid[:tag]:number`, as
 //! events and as sets.
 
+pub mod executed;
 pub mod mariadb;
 pub mod mysql;
 

@@ -34,11 +34,13 @@ pub mod literal;
 pub mod undo;
 
 pub mod fuzz;
+pub mod position;
 
 pub use control::Family;
 pub use decoder::{Body, Decoder, Event};
 pub use error::DecodeError;
 pub use header::{EventHeader, EventKind};
+pub use position::Position;
 pub use rows::{ChangeKind, Row, Rows};
 pub use table_map::TableMap;
 pub use transaction::{Collector, RowChange, Transaction};

@@ -1,6 +1,7 @@
 //! Errors about guards.
 
 use super::{RetryClass, SqlError, number};
+use shardline_txn_driver::error::TxnError;
 
 impl SqlError {
     /// A database's guard is not on within the time that a statement waits for it.
@@ -113,5 +114,16 @@ impl SqlError {
     /// The guard of a database was lowered while it was asked for.
     pub fn guard_not_up() -> Self {
         Self::rolled_back("guard_not_up", "the proxies are just agreeing on how writes check locks")
+    }
+}
+
+impl From<TxnError> for SqlError {
+    fn from(error: TxnError) -> Self {
+        match error {
+            TxnError::UnknownDatabase(database) => Self::unknown_database(&database),
+            TxnError::GuardNotRaised(database, why) => Self::guard_not_raised(&database, &why),
+            TxnError::Unreachable(shard, reason) => Self::shard_unreachable(&shard, &reason),
+            TxnError::NotUndoable(reason, advice) => Self::not_undoable(&reason, advice),
+        }
     }
 }

@@ -7,21 +7,21 @@ use super::{
     single::{Forwarded, SingleRun},
 };
 use crate::{
-    backend::{BackendError, PooledConnection, TextLimits, TextResult},
-    distributed::holders::Waited,
     error::SqlError,
     session::{
         Session,
         failure::{BackendFailure, Failure, server_error},
         transaction::Access,
     },
-    txn::{
-        commit::Holders,
-        coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
-        lock_key::LockCheck,
-        sql::{self, OUT_OF_RANGE, Packet, Part},
-    },
 };
+use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
+use shardline_txn::{
+    commit::Holders,
+    coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
+    lock_key::LockCheck,
+    sql::{self, OUT_OF_RANGE, Packet, Part},
+};
+use shardline_txn_driver::holders::Waited;
 use shardline_wire::relay::EndKind;
 use std::time::Instant;
 

@@ -7,11 +7,6 @@ use super::{
     single::{Forwarded, SingleRun},
 };
 use crate::{
-    backend::{BackendConnection, PacketAnswer, PooledConnection, TextLimits},
-    distributed::{
-        anchor::holder_of,
-        reads::{Met, Patience},
-    },
     error::SqlError,
     session::{
         Session,
@@ -19,14 +14,19 @@ use crate::{
         failure::{BackendFailure, Failure, server_error},
         transaction::{Access, Chain, Verb},
     },
-    txn::{
-        lock_key::LockCheck,
-        outcome::ReadVerdict,
-        sql::{self, HOLDERS_MAX, Packet, Part},
-    },
 };
 use bytes::Bytes;
+use shardline_backend::{BackendConnection, PacketAnswer, PooledConnection, TextLimits};
 use shardline_model::id::ShardId;
+use shardline_txn::{
+    lock_key::LockCheck,
+    outcome::ReadVerdict,
+    sql::{self, HOLDERS_MAX, Packet, Part},
+};
+use shardline_txn_driver::{
+    anchor::holder_of,
+    reads::{Met, Patience},
+};
 use shardline_wire::relay::EndKind;
 
 /// All that one transaction reads on a shard is of one snapshot, whatever the server's default

@@ -1,18 +1,16 @@
 //! Lines of a client's file for LOAD DATA: every shard asks for a file and is given its own lines.
 
 use super::write::{Answered, Running};
-use crate::{
-    backend::{BackendError, PooledConnection},
-    registry::Place,
-    session::{
-        Session,
-        client::ClientLost,
-        failure::{BackendFailure, server_error},
-    },
+use crate::session::{
+    Session,
+    client::ClientLost,
+    failure::{BackendFailure, server_error},
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
+use shardline_backend::{BackendError, PooledConnection};
 use shardline_model::id::ShardId;
+use shardline_txn_driver::open::Place;
 use shardline_wire::{
     ErrPacket,
     response::{ERR, LOCAL_INFILE},

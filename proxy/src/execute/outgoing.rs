@@ -1,10 +1,8 @@
 //! A client's statement on its way to a shard: a text, or the execution of a prepared
 //! statement.
 
-use crate::{
-    backend::{BackendConnection, BackendError},
-    session::answer::Protocol,
-};
+use crate::session::answer::Protocol;
+use shardline_backend::{BackendConnection, BackendError};
 use shardline_wire::{
     command::Command,
     statement::{CURSOR_NONE, LongData, Parameter, ParameterType, encode_execute},

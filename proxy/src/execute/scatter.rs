@@ -7,9 +7,7 @@ use super::{
     single::spawn_kill,
 };
 use crate::{
-    backend::PooledConnection,
     error::SqlError,
-    merge::{MergeError, MergeLimits, Merger, RowFormat, Step, Wanted},
     session::{
         Position, Session,
         answer::{Protocol, header_packets},
@@ -19,6 +17,8 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use shardline_backend::PooledConnection;
+use shardline_merge::{MergeError, MergeLimits, Merger, RowFormat, Step, Wanted};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Scatter, ShardStatement};
 use shardline_wire::{

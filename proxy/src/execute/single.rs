@@ -5,7 +5,6 @@ use super::{
     relay::{Relay, RelayFailure, Relaying, Sent, ShownAs},
 };
 use crate::{
-    backend::{BackendConnection, KillKind, PoolSet, PooledConnection, TextResult},
     error::{SqlError, number},
     session::{
         Position, Session,
@@ -17,6 +16,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use shardline_backend::{BackendConnection, KillKind, PoolSet, PooledConnection, TextResult};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, Traits};
 use shardline_wire::{
@@ -488,7 +488,7 @@ impl Session {
     /// Keeps a statement's warnings, which are on its connection. The client has its
     /// answer already.
     pub(crate) async fn fetch_warnings(&mut self, connection: &mut BackendConnection, count: u16) {
-        let limits = crate::backend::TextLimits::default();
+        let limits = shardline_backend::TextLimits::default();
         match connection.query_rows(WARNINGS_SQL, limits).await {
             Ok(result) => {
                 // A server counts more than it keeps.

@@ -1,30 +1,30 @@
 //! Snapshots of several shards that show no transaction over several shards in part
-//! (`shardline_read_consistency = atomic`, and `strict`). [`crate::txn::snapshots`] judges them; what is torn is
+//! (`shardline_read_consistency = atomic`, and `strict`). [`shardline_txn::snapshots`] judges them; what is torn is
 //! opened anew.
 
 use super::committed::{roll_back, shown_rows};
 use crate::{
-    backend::{PooledConnection, TextLimits},
-    distributed::{
-        anchor::{number, xid_of},
-        reads::Patience,
-    },
     error::SqlError,
-    fault,
     session::{
         Session,
         branches::Entry,
         failure::{BackendFailure, Failure},
         transaction::Access,
     },
-    txn::{
-        snapshots::{Branches, Picture, Shown, judge},
-        sql::{self, Packet, Part, SHOWN_MAX},
-        xid::Xid,
-    },
 };
 use bytes::Bytes;
+use shardline_backend::{PooledConnection, TextLimits};
 use shardline_model::id::ShardId;
+use shardline_txn::{
+    snapshots::{Branches, Picture, Shown, judge},
+    sql::{self, Packet, Part, SHOWN_MAX},
+    xid::Xid,
+};
+use shardline_txn_driver::{
+    anchor::{number, xid_of},
+    fault,
+    reads::Patience,
+};
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},

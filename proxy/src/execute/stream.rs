@@ -1,10 +1,8 @@
 //! Reads the result of one of the proxy's own queries row by row.
 
-use crate::{
-    backend::BackendConnection,
-    session::failure::{BackendFailure, server_error},
-};
+use crate::session::failure::{BackendFailure, server_error};
 use bytes::Bytes;
+use shardline_backend::BackendConnection;
 use shardline_wire::{
     ErrPacket, column,
     command::Command,

@@ -2,13 +2,13 @@
 //! moment at which no proxy admits a commit.
 
 use crate::{
-    backend::PooledConnection,
-    distributed::{
-        barrier::{NoBarrier, TURN_PATIENCE},
-        reads::Patience,
-    },
     error::SqlError,
     session::{Session, failure::Failure},
+};
+use shardline_backend::PooledConnection;
+use shardline_txn_driver::{
+    barrier::{NoBarrier, TURN_PATIENCE},
+    reads::Patience,
 };
 use std::time::Instant;
 

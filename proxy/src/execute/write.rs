@@ -2,21 +2,18 @@
 //! transaction the statement is one of its own.
 
 use super::load::Portions;
-use crate::{
-    backend::PooledConnection,
-    distributed::control::DUPLICATE,
-    session::{
-        Position, Session,
-        branches::{Entry, WatchFailure},
-        diagnostics::{add_infos, renumber},
-        failure::{BackendFailure, Failure},
-        transaction::{Access, Chain, Verb, rollback_to_sql, savepoint_sql},
-    },
+use crate::session::{
+    Position, Session,
+    branches::{Entry, WatchFailure},
+    diagnostics::{add_infos, renumber},
+    failure::{BackendFailure, Failure},
+    transaction::{Access, Chain, Verb, rollback_to_sql, savepoint_sql},
 };
 use bytes::Bytes;
-use shardline_model::catalog::Catalog;
-use shardline_model::id::ShardId;
+use shardline_backend::PooledConnection;
+use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{Affected, InsertId, Write};
+use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status, command::Command};
 use std::{collections::BTreeSet, sync::Arc};
 

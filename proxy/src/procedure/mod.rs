@@ -3,7 +3,8 @@
 
 pub(crate) mod value;
 
-use crate::{backend::TextResult, error::SqlError};
+use crate::error::SqlError;
+use shardline_backend::TextResult;
 use shardline_router::procedure::{Form, Handler, Part, Procedure, Text};
 use std::{collections::HashMap, sync::Arc};
 use value::Value;

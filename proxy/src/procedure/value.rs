@@ -1,6 +1,6 @@
 //! Values of variables as SQL, and which of them have a type already.
 
-use crate::state::{LiteralError, SqlLiteral, user_variable_literal};
+use shardline_backend::state::{LiteralError, SqlLiteral, user_variable_literal};
 use shardline_router::procedure::{Charset, Kind, Plain};
 use shardline_wire::{
     column::ColumnDefinition,

@@ -3,9 +3,10 @@
 //! a transaction on one.
 
 use super::{Activity, Registration, Registry, SessionEntry};
-use crate::txn::xid::Xid;
 use parking_lot::Mutex;
 use shardline_model::id::ShardId;
+use shardline_txn::xid::Xid;
+use shardline_txn_driver::open::{OpenTransactions, Phase, Place, Places, SpreadView, Wait};
 use smallvec::SmallVec;
 use std::{
     collections::BTreeMap,
@@ -16,55 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::Notify;
-
-/// A backend connection: a shard, and the number of the connection on its server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// The shard.
-    pub shard: ShardId,
-    /// The server's own number of the connection.
-    pub thread: u32,
-}
-
-/// Backend connections of one transaction.
-pub type Places = SmallVec<[Place; 2]>;
-
-/// How far a transaction is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
-    /// Statements run in it.
-    Open,
-    /// Its COMMIT is under way; its name once it has one.
-    Preparing(Option<Xid>),
-}
-
-/// A running statement of a transaction: what it waits for is the answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wait {
-    /// Tells it from the session's other statements; not 0.
-    pub number: u64,
-    /// For how long.
-    pub elapsed: Duration,
-}
-
-/// One transaction over several shards.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpreadView {
-    /// The session's connection id.
-    pub session: u32,
-    /// Its number among those of this process.
-    pub number: u64,
-    /// How far it is.
-    pub phase: Phase,
-    /// Where it is.
-    pub places: Places,
-    /// Since its first statement.
-    pub age: Duration,
-    /// Statements so far.
-    pub statements: u32,
-    /// The statement that runs now.
-    pub wait: Option<Wait>,
-}
 
 /// All such transactions of a proxy.
 #[derive(Debug, Default)]
@@ -126,9 +78,8 @@ impl Registration {
     }
 }
 
-impl Registry {
-    /// The transactions that are on several shards, by session.
-    pub fn spread(&self) -> Vec<SpreadView> {
+impl OpenTransactions for Registry {
+    fn spread(&self) -> Vec<SpreadView> {
         let by_session = self.spreads.by_session.lock();
         let view = |(session, spread): (&u32, &Spread)| SpreadView {
             session: *session,
@@ -142,16 +93,13 @@ impl Registry {
         by_session.iter().map(view).collect()
     }
 
-    /// Returns when a transaction is on several shards. For one caller at a time.
-    pub async fn any_spread(&self) {
+    async fn any_spread(&self) {
         while self.spreads.by_session.lock().is_empty() {
             self.spreads.appeared.notified().await;
         }
     }
 
-    /// Ends a transaction that is in a deadlock, if it still waits as it did: the session rolls it
-    /// back and tells its client so. Whether it does.
-    pub fn break_deadlock(&self, number: u64, wait: u64) -> bool {
+    fn break_deadlock(&self, number: u64, wait: u64) -> bool {
         let by_session = self.spreads.by_session.lock();
         let found = by_session.values().find(|spread| spread.number == number);
         let Some(spread) = found.filter(|spread| spread.phase == Phase::Open) else { return false };
@@ -163,7 +111,9 @@ impl Registry {
         }
         waits
     }
+}
 
+impl Registry {
     fn wait_of(&self, activity: &Activity) -> Option<Wait> {
         let since = activity.since.saturating_duration_since(self.started).as_micros();
         (activity.command != super::SLEEP).then(|| Wait {

@@ -2,15 +2,13 @@
 //! the catalog records it.
 
 use super::shards;
-use crate::{
-    distributed::control::ControlError,
-    session::{ddl::texts, schema, shared::Shared},
-};
+use crate::session::{ddl::texts, schema, shared::Shared};
 use shardline_model::{
     catalog::{Catalog, Column},
     change::Change,
     schema::SchemaChange,
 };
+use shardline_txn_driver::control::ControlError;
 
 /// Returns the changes that make the catalog agree with the servers. If it refuses one, such as a
 /// shard key of another type, the schema change is rolled back.

@@ -9,11 +9,10 @@ use super::{
     shards::{self, Locks, ShardFailure, Way},
 };
 use crate::{
-    backend::TextResult,
     error::{SqlError, number},
-    fault::point,
     session::shared::Shared,
 };
+use shardline_backend::TextResult;
 use shardline_base::{Backoff, BackoffConfig};
 use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind};
 use shardline_model::{
@@ -23,6 +22,7 @@ use shardline_model::{
     moves::Wish,
     schema::{SchemaChange, SchemaEnd, SchemaObject, SchemaStage, SchemaTold},
 };
+use shardline_txn_driver::fault::point;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
@@ -234,7 +234,7 @@ impl Drive {
         let (shard, _) = before.iter().find(|(_, number)| **number != absent)?;
         if let SchemaObject::Table(_, name) = &makes {
             self.error = Some(SqlError::table_exists(name).on_shard(
-                &crate::session::shared::shard_name(&self.shared.meta.catalog(), *shard),
+                &self.shared.meta.catalog().shard_name(*shard),
                 "that server has a table of this name which Shardline did not create, and nothing \
                  was changed; choose another name, or rename the table on that server",
             ));
@@ -354,7 +354,7 @@ impl Drive {
         if others && change.work.back.is_none() && self.refusals < REFUSALS_MAX {
             return Next::Pause;
         }
-        let name = crate::session::shared::shard_name(&self.shared.meta.catalog(), shard);
+        let name = self.shared.meta.catalog().shard_name(shard);
         let error = match (others, &change.work.back) {
             (false, _) => error,
             (true, Some(_)) => error.on_shard(&name, "undone on the others"),
@@ -569,7 +569,7 @@ impl Drive {
         within.map_err(|_| "a statement that began before is not over".to_owned())
     }
 
-    async fn arrive(&self, name: &'static str) -> Result<(), crate::fault::Fault> {
+    async fn arrive(&self, name: &'static str) -> Result<(), shardline_txn_driver::fault::Fault> {
         point(name, ShardId(0)).await
     }
 }

@@ -4,17 +4,18 @@
 
 use super::{settings, shards::ShardFailure};
 use crate::{
-    backend::{ConnClass, PooledConnection, TextLimits, TextResult, Wanted},
-    distributed::control::{DEADLOCK, DUPLICATE, LOCK_WAIT_TIMEOUT},
     error::SqlError,
     session::{failure::BackendFailure, shared::Shared},
-    state::SqlLiteral,
 };
 use bytes::Bytes;
+use shardline_backend::{
+    ConnClass, PooledConnection, TextLimits, TextResult, Wanted, state::SqlLiteral,
+};
 use shardline_model::{
     id::ShardId,
     schema::{SchemaFill, SchemaWork},
 };
+use shardline_txn_driver::control::{DEADLOCK, DUPLICATE, LOCK_WAIT_TIMEOUT};
 use std::{collections::BTreeMap, time::Duration};
 
 /// What has failed, and where.

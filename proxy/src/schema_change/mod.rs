@@ -17,9 +17,10 @@ pub(crate) use drive::has_followed;
 pub(crate) use settings::of_state;
 pub(crate) use shards::without_counter;
 
-use crate::{backend::TextResult, error::SqlError, session::shared::Shared};
+use crate::{error::SqlError, session::shared::Shared};
 use drive::Drive;
 use parking_lot::Mutex;
+use shardline_backend::TextResult;
 use shardline_model::id::{Incarnation, MoveId};
 use std::{
     collections::HashSet,

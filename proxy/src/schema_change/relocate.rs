@@ -7,20 +7,20 @@
 
 use super::shards::{self, ShardFailure};
 use crate::{
-    backend::{ConnClass, PooledConnection, TextLimits, Wanted},
-    distributed::control::DUPLICATE,
     error::SqlError,
     execute::stream::{next_row, open_rows},
-    fault::point,
     session::{
         ddl::texts,
         failure::BackendFailure,
         schema::{TextRow, quoted},
         shared::Shared,
     },
-    state::{Names, SessionState, SqlLiteral},
 };
 use data_encoding::HEXLOWER;
+use shardline_backend::{
+    ConnClass, PooledConnection, TextLimits, Wanted,
+    state::{Names, SessionState, SqlLiteral},
+};
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     change::Change,
@@ -29,6 +29,7 @@ use shardline_model::{
     server_collation::ServerCollation,
 };
 use shardline_router::utf8_literal;
+use shardline_txn_driver::{control::DUPLICATE, fault::point};
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
 /// What has failed, and where.

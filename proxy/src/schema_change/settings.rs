@@ -1,6 +1,6 @@
 //! What a session has set, as the catalog keeps it with a schema change, and back. Pure.
 
-use crate::state::{Names, SessionState, SqlLiteral};
+use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::schema::SchemaSettings;
 
 /// What a schema change depends on.

@@ -3,12 +3,10 @@
 
 use super::settings;
 use crate::{
-    backend::{ConnClass, TextLimits, TextResult, Wanted},
-    distributed::control::{Control, ControlConnection, ControlError},
     error::SqlError,
     session::{diagnostics::WARNINGS_SQL, failure::BackendFailure, schema::quoted, shared::Shared},
-    state::SessionState,
 };
+use shardline_backend::{ConnClass, TextLimits, TextResult, Wanted, state::SessionState};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -16,6 +14,7 @@ use shardline_model::{
     schema::{SchemaChange, SchemaObject, SchemaWork},
 };
 use shardline_router::utf8_literal;
+use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a server waits for transactions on a table before it says that it cannot lock it. Servers count in seconds.
@@ -300,7 +299,7 @@ async fn send(
 }
 
 async fn run_on(
-    connection: &mut crate::backend::PooledConnection,
+    connection: &mut shardline_backend::PooledConnection,
     state: &SessionState,
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {

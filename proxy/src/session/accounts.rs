@@ -3,16 +3,14 @@
 mod roles;
 
 use super::{Session, answer::Table, failure::Failure};
-use crate::{
-    error::SqlError,
-    users::{with_ed25519, with_password},
-};
+use crate::error::SqlError;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, User},
     change::{Change, UserChange},
     rights::{Grant, Privileges, Rights, Scope},
 };
+use shardline_mysql::password::{with_ed25519, with_password};
 use shardline_router::{
     plan::{AccountOptions, AccountStatement, Login, LoginMethod, TableName, WhereThere},
     rights::Need,

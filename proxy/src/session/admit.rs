@@ -5,12 +5,12 @@ use super::{
     Session, failure::Failure, planned::Planned, settings::ReadConsistency, shared::Shared,
 };
 use crate::{
-    distributed::hold::{HeldTooLong, barrier},
     error::SqlError,
     execute::relay::{Interruption, interruption},
 };
 use shardline_model::catalog::Catalog;
 use shardline_router::plan::Plan;
+use shardline_txn_driver::hold::{HeldTooLong, barrier};
 use std::sync::Arc;
 use tokio::sync::RwLockReadGuard;
 

@@ -1,9 +1,9 @@
 //! Results that the proxy makes itself, written in the text or the binary protocol.
 //! No I/O: packets are appended to a list of payloads.
 
-use crate::backend::TextResult;
 use bytes::{Bytes, BytesMut};
 use data_encoding::HEXUPPER;
+use shardline_backend::TextResult;
 use shardline_model::pattern;
 use shardline_wire::{
     capability::Capabilities,

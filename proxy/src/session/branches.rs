@@ -6,19 +6,18 @@ use super::{
     client::ClientLost,
     diagnostics::Level,
     failure::{BackendFailure, Failure, server_error},
-    shared::shard_name,
     transaction::{Access, Answer, Finish, Next, Verb},
 };
 use crate::{
-    backend::{BackendConnection, BackendError, Pass, PooledConnection, Rank, Wanted},
     error::{SqlError, number},
     execute::{
         relay::{Interruption, interruption},
         single::spawn_kill,
     },
-    registry::{Place, Places},
 };
+use shardline_backend::{BackendConnection, BackendError, Pass, PooledConnection, Rank, Wanted};
 use shardline_model::id::ShardId;
+use shardline_txn_driver::open::{Place, Places};
 use shardline_wire::{ErrPacket, OkPacket, Status, command::Command, response::ERR};
 use smallvec::SmallVec;
 use std::{sync::Weak, time::Instant};
@@ -393,7 +392,7 @@ impl Session {
 
     /// A shard's name for people.
     pub(crate) fn shard_name(&self, shard: ShardId) -> String {
-        shard_name(&self.shared.meta.catalog(), self.shared.pools.home(shard))
+        self.shared.meta.catalog().shard_name(self.shared.pools.home(shard))
     }
 }
 

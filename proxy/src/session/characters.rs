@@ -1,20 +1,19 @@
 //! The character set that a client writes in.
 
 use super::{Session, failure::Failure};
-use crate::state::SqlLiteral;
 use crate::{
     error::SqlError,
-    state::Names,
     wide::{Unreadable, Wide},
 };
 use data_encoding::HEXUPPER;
+use shardline_backend::state::{Names, SqlLiteral};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
     naming,
     router::check_charset,
 };
-use shardline_wire::Capabilities;
 use shardline_wire::{
+    Capabilities,
     command::Command,
     statement::{Parameter, ParameterType},
     value::{ColumnType, Value},

@@ -4,13 +4,9 @@ use super::{
     Position, Session, client::ClientLost, failure::Failure, prepared::Statements, settings,
     statement::Statement,
 };
-use crate::{
-    error::SqlError,
-    peers::PEER_USER,
-    registry::Kill,
-    state::{Names, SessionState},
-};
+use crate::{error::SqlError, peers::PEER_USER, registry::Kill};
 use bytes::Bytes;
+use shardline_backend::state::{Names, SessionState};
 use shardline_model::catalog::Shard;
 use shardline_router::{lexer::SqlMode, plan::SessionList};
 use shardline_wire::{

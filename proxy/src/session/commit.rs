@@ -1,5 +1,5 @@
 //! COMMIT of a transaction that wrote: on one shard by that shard's own COMMIT, after a look for
-//! locks of others where the guard is on; on several by [`crate::distributed::commit`].
+//! locks of others where the guard is on; on several by [`shardline_txn_driver::commit`].
 
 use super::{
     Session,
@@ -7,24 +7,22 @@ use super::{
     transaction::{Finish, Verb},
     written::Written,
 };
-use crate::{
-    backend::TextLimits,
-    distributed::{
-        commit::{Commit, Writer},
-        holders::Waited,
-        setup::Readiness,
-    },
-    error::{SqlError, number},
-    txn::{
-        commit::Holders,
-        coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
-        guard::WANT_PATIENCE,
-        lock_key::{LockCheck, LockSet},
-        outcome::{Outcome, Why},
-        sql::{self, OUT_OF_RANGE, Part},
-    },
-};
+use crate::error::{SqlError, number};
+use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_txn::{
+    commit::Holders,
+    coordinator::{LOCK_PATIENCE, RETRY_PAUSE},
+    guard::WANT_PATIENCE,
+    lock_key::{LockCheck, LockSet},
+    outcome::{Outcome, Why},
+    sql::{self, OUT_OF_RANGE, Part},
+};
+use shardline_txn_driver::{
+    commit::{Commit, Writer},
+    holders::Waited,
+    setup::Readiness,
+};
 use smallvec::SmallVec;
 use std::{sync::Arc, time::Instant};
 

@@ -9,10 +9,8 @@ use super::{
     trigger,
     written::Note,
 };
-use crate::{
-    backend::{BackendConnection, BackendError, TextLimits},
-    error::SqlError,
-};
+use crate::error::SqlError;
+use shardline_backend::{BackendConnection, BackendError, TextLimits};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     lexer::{Lexer, SqlMode},

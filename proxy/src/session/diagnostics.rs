@@ -1,8 +1,9 @@
 //! What SHOW WARNINGS and SHOW ERRORS say about the last statement. No I/O.
 
 use super::answer::Table;
-use crate::{backend::TextResult, error::SqlError};
+use crate::error::SqlError;
 use bytes::Bytes;
+use shardline_backend::TextResult;
 use shardline_router::lexer::{Lexer, SqlMode};
 use shardline_wire::value::ColumnType;
 

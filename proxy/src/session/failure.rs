@@ -1,10 +1,9 @@
 //! Why a statement has no result: the client is told, or it is gone.
 
 use super::client::ClientLost;
-use crate::{
-    backend::{BackendError, chain},
-    error::SqlError,
-};
+use crate::error::SqlError;
+use shardline_backend::BackendError;
+use shardline_base::chain;
 use shardline_wire::ErrPacket;
 
 /// The end of a statement without its result.

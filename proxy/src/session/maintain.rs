@@ -7,7 +7,8 @@ use super::{
     failure::Failure,
     table_status::counts,
 };
-use crate::{backend::TextResult, error::SqlError};
+use crate::error::SqlError;
+use shardline_backend::TextResult;
 use shardline_model::id::ShardId;
 use shardline_router::{lexer::Lexer, plan::TableName};
 use shardline_wire::column::ColumnDefinition;

@@ -72,13 +72,10 @@ mod unlimited;
 pub(crate) mod written;
 
 use crate::{
-    backend::{ConnClass, Wanted},
     error::SqlError,
     registry::{Kill, Registration},
-    state::{Names, SessionState},
     stats::{Ended, Observed},
     summed::Summed,
-    txn::xid::Xid,
     wide::Wide,
     worker::Seat,
 };
@@ -88,8 +85,13 @@ use failure::Failure;
 use idle::IdleTimer;
 use prepared::Statements;
 use settings::Settings;
-use shardline_model::catalog::{Catalog, Table};
+use shardline_backend::{
+    ConnClass, Wanted,
+    state::{Names, SessionState},
+};
+use shardline_model::catalog::Catalog;
 use shardline_router::{lexer::SqlMode, plan::TableName, router::Scratch, template::SessionValues};
+use shardline_txn::xid::Xid;
 use shardline_wire::{
     auth::Scramble,
     capability::Capabilities,
@@ -486,12 +488,6 @@ impl Session {
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.shared.meta.catalog()
     }
-}
-
-/// How a table is spread, as it is written in CREATE TABLE; None where that is what is usual.
-pub fn clause_text(table: &Table, catalog: &Catalog) -> Option<String> {
-    let clause = ddl::sharding::clause_of(table, catalog)?;
-    Some(shardline_router::clause::render(&clause, &table.database))
 }
 
 /// How long a client may take to read why its connection ends.

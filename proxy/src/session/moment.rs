@@ -5,7 +5,8 @@ use super::{
     Session,
     failure::{BackendFailure, Failure},
 };
-use crate::{error::SqlError, state::SqlLiteral};
+use crate::error::SqlError;
+use shardline_backend::state::SqlLiteral;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{DdlKind, Plan};
 use std::time::{SystemTime, UNIX_EPOCH};

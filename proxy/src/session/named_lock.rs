@@ -8,13 +8,13 @@ use super::{
     statement::{Statement, single_run},
 };
 use crate::{
-    backend::{PooledConnection, TextLimits},
     error::SqlError,
     execute::{
         relay::Sent,
         single::{Attempt, SingleRun, broken_off},
     },
 };
+use shardline_backend::{PooledConnection, TextLimits};
 use shardline_model::id::ShardId;
 use shardline_router::{
     lexer::{Lexer, TokenKind},

@@ -14,17 +14,14 @@ use super::{
     statement::Statement,
     transaction::Access,
 };
-use crate::{
-    backend::{BackendStatement, PooledConnection},
-    error::SqlError,
-    execute::outgoing::Parameters,
-};
+use crate::{error::SqlError, execute::outgoing::Parameters};
 use bytes::Bytes;
+use shardline_backend::{BackendStatement, PooledConnection};
 use shardline_model::catalog::Catalog;
-use shardline_router::{plan::TableName, rights::Need};
 use shardline_router::{
-    plan::{Plan, SessionStatement},
+    plan::{Plan, SessionStatement, TableName},
     refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
+    rights::Need,
     router::Scratch,
     template::BindInput,
 };

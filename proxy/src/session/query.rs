@@ -7,7 +7,6 @@ use super::{
     planned::{Noted, Planned, Unplanned},
     prepared::Known,
     reads::Reading,
-    settings::ReadFrom,
     statement::{Statement, single_run},
     transaction::{Chain, Verb},
     written::Note,
@@ -20,6 +19,7 @@ use crate::{
         single::SingleRun,
     },
 };
+use shardline_backend::config::ReadFrom;
 use shardline_model::{
     catalog::Catalog,
     id::{ShardId, TableId},

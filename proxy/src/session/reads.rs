@@ -12,7 +12,6 @@ use super::{
 use crate::{
     error::SqlError,
     session::transaction::{Chain, Verb},
-    txn::lock_key::LockCheck,
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
@@ -20,6 +19,7 @@ use shardline_router::{
     template::{BindInput, Template},
     touch::Touches,
 };
+use shardline_txn::lock_key::LockCheck;
 
 /// What is to be seen to for a statement of a session whose level is not `local`.
 #[derive(Debug)]

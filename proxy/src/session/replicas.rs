@@ -5,7 +5,7 @@ use super::{
     Session,
     planned::{Noted, Planned},
 };
-use crate::backend::Reading;
+use shardline_backend::Reading;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Plan, Single, Target, Traits};
 use smallvec::SmallVec;

@@ -8,8 +8,9 @@ use super::{
     statement::{Statement, single_run},
     transaction::{Chain, Verb},
 };
-use crate::{difference::Difference, error::SqlError, summed::Summed};
+use crate::{error::SqlError, summed::Summed};
 use metrics::{Counter, counter};
+use shardline_meta_client::difference::Difference;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     plan::{Compute, Plan, Scatter},

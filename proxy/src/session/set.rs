@@ -7,17 +7,18 @@ use super::{
     failure::{BackendFailure, Failure},
     schema::quoted,
     self_check::Share,
-    settings::{ReadFrom, SELF_CHECK, Settings, boolean},
+    settings::{SELF_CHECK, Settings, boolean},
 };
-use crate::{
-    backend::{BackendConnection, BackendError, TextLimits, TextResult},
-    error::{SqlError, number::NOT_SUPPORTED},
+use crate::error::{SqlError, number::NOT_SUPPORTED};
+use bytes::Bytes;
+use shardline_backend::{
+    BackendConnection, BackendError, TextLimits, TextResult,
+    config::ReadFrom,
     state::{
         LOCK_WAIT_TIMEOUT, LockWaits, Names, SessionState, SqlLiteral, StateError,
         system_variable_literal, user_variable_literal,
     },
 };
-use bytes::Bytes;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     plan::Assignment,

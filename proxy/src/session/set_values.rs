@@ -2,7 +2,7 @@
 //! query that they are.
 
 use super::{Session, answer::Protocol, failure::Failure, schema::quoted};
-use crate::state::SqlLiteral;
+use shardline_backend::state::SqlLiteral;
 use shardline_router::{called::is_plain_value, plan::Assignment};
 use shardline_wire::connection::Overflow;
 

@@ -5,10 +5,11 @@ use crate::{
     config::{Limits, ProxyConfig},
     error::SqlError,
 };
+use shardline_backend::config::ReadFrom;
 use shardline_router::reserved;
 use std::time::Duration;
 
-pub(crate) use crate::config::{ReadConsistency, ReadFrom};
+pub(crate) use crate::config::ReadConsistency;
 pub(crate) use shardline_router::reserved::OWN_SCHEMA;
 
 /// The share of reads over several shards that are answered twice.
@@ -218,8 +219,10 @@ mod tests {
     }
 
     fn config() -> ProxyConfig {
-        let account =
-            crate::config::BackendAccount { user: String::new(), password: String::new() };
+        let account = shardline_backend::config::BackendAccount {
+            user: String::new(),
+            password: String::new(),
+        };
         ProxyConfig::new(([127, 0, 0, 1], 0).into(), account)
     }
 }

@@ -2,19 +2,21 @@
 
 use super::{procedure::Programs, self_check::SelfChecks};
 use crate::{
-    auto_increment::Sequences, backend::PoolSet, config::ProxyConfig, distributed::Distributed,
-    error::SqlError, holds::Holds, metrics::Metrics, registry::Registry,
-    schema_change::SchemaChanges, stats::Statistics, users::CatalogUsers,
+    auto_increment::Sequences, config::ProxyConfig, error::SqlError, holds::Holds,
+    metrics::Metrics, registry::Registry, schema_change::SchemaChanges, stats::Statistics,
+    users::CatalogUsers,
 };
 use arc_swap::ArcSwapOption;
+use shardline_backend::PoolSet;
 use shardline_meta_client::{MetaClient, ProxyLease};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::id::ShardId;
 use shardline_router::router::Router;
+use shardline_txn_driver::Distributed;
 use shardline_wire::{auth::Verifiers, server::ServerConfig};
 use std::{sync::Arc, time::Instant};
 
 /// The proxy, as its sessions see it.
-pub(crate) struct Shared {
+pub struct Shared {
     /// Configuration.
     pub(crate) config: ProxyConfig,
     /// The Unix socket that clients may use; empty when there is none.
@@ -54,7 +56,7 @@ pub(crate) struct Shared {
     /// Reads that bring rows to one server: each has a connection there while it waits for others,
     /// so they are fewer than a shard's connections.
     pub(crate) computing: tokio::sync::Semaphore,
-    pub(crate) merging: crate::merge::Room,
+    pub(crate) merging: shardline_merge::Room,
     /// Schema changes that are driven here.
     pub(crate) schema_changes: SchemaChanges,
 }
@@ -81,9 +83,4 @@ impl Shared {
             _ => Err(SqlError::no_lease()),
         }
     }
-}
-
-/// A shard's name for people.
-pub(crate) fn shard_name(catalog: &Catalog, shard: ShardId) -> String {
-    catalog.shards.get(&shard).map_or_else(|| shard.to_string(), |found| found.name.clone())
 }

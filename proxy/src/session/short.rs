@@ -10,13 +10,11 @@ use super::{
     transaction::{Access, Answer, Next},
     written::Note,
 };
-use crate::{
-    backend::PooledConnection,
-    execute::{
-        relay::{Quick, Relay, RelayFailure, Relaying, Sent},
-        single::{Attempt, SingleRun, is_beyond_rows},
-    },
+use crate::execute::{
+    relay::{Quick, Relay, RelayFailure, Relaying, Sent},
+    single::{Attempt, SingleRun, is_beyond_rows},
 };
+use shardline_backend::PooledConnection;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, Single, Target};
 use shardline_wire::{

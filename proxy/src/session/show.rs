@@ -9,13 +9,8 @@ use super::{
     schema::quoted,
     settings::{Settings, is_hidden_database},
 };
-use crate::{
-    backend::{TextLimits, TextResult},
-    error::SqlError,
-    peers::PEER_USER,
-    registry,
-    sessions::is_question,
-};
+use crate::{error::SqlError, peers::PEER_USER, registry, sessions::is_question};
+use shardline_backend::{TextLimits, TextResult};
 use shardline_model::{catalog::Catalog, rights::Privileges};
 use shardline_router::{
     clause,
@@ -268,7 +263,8 @@ impl Session {
         let shown = catalog
             .table(&name.database, &name.table)
             .filter(|table| !table.is_view() && !self.temporary.has(name));
-        let clause = shown.and_then(|table| ddl::sharding::clause_of(table, &catalog));
+        let clause =
+            shown.and_then(|table| shardline_router::clause::of_table::clause_of(table, &catalog));
         let indexes = shown.into_iter().flat_map(|table| catalog.keys_over_shards(table.id));
         let keys: Vec<_> = indexes.map(|index| index.key()).collect();
         let mut table = Table { columns: result.columns, rows: Vec::new() };
@@ -386,9 +382,8 @@ pub(crate) fn explained(
                 lookup.index
             ));
             let asked = lookup.parts.iter();
-            let asked = asked.map(|part| {
-                (super::shared::shard_name(catalog, part.shard), String::from_utf8_lossy(&part.sql))
-            });
+            let asked = asked
+                .map(|part| (catalog.shard_name(part.shard), String::from_utf8_lossy(&part.sql)));
             lines.extend(asked.map(|(shard, sql)| format!("    {shard}: {sql}")));
         }
         let parts = parts(&plan, sql, catalog);

@@ -7,12 +7,10 @@ use super::{
     failure::Failure,
     transaction::{Chain, Verb},
 };
-use crate::{
-    error::{SqlError, number},
-    registry::{Place, Places},
-    state::LockWaits,
-};
+use crate::error::{SqlError, number};
+use shardline_backend::state::LockWaits;
 use shardline_model::id::ShardId;
+use shardline_txn_driver::open::{Place, Places};
 use std::time::Instant;
 
 /// What a session knows of its open transaction beside its state.

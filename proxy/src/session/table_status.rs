@@ -6,7 +6,7 @@ use super::{
     failure::Failure,
     shown::is_of_index,
 };
-use crate::backend::TextResult;
+use shardline_backend::TextResult;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,

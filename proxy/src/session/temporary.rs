@@ -11,12 +11,8 @@ use super::{
     statement::Statement,
     written::Note,
 };
-use crate::{
-    backend::{Keeper, PooledConnection},
-    error::SqlError,
-    session::Position,
-    state::SqlLiteral,
-};
+use crate::{error::SqlError, session::Position};
+use shardline_backend::{Keeper, PooledConnection, state::SqlLiteral};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     id::{Epoch, ShardId, TableId},

@@ -1,28 +1,21 @@
 //! What the session answers about transactions over several shards: those that are not done
 //! with, what became of one, and what an operator decides about one that is stuck.
 
-use super::{
-    Session,
-    answer::Table,
-    failure::Failure,
-    shared::{Shared, shard_name},
-};
-use crate::{
-    distributed::{
-        overview::{TransactionState, TransactionStatus},
-        stuck::Choice,
-    },
-    error::SqlError,
-    registry::Phase,
-    txn::xid::{Xid, XidError},
-};
+use super::{Session, answer::Table, failure::Failure, shared::Shared};
+use crate::error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::plan::ResolveChoice;
+use shardline_txn::xid::{Xid, XidError};
+use shardline_txn_driver::{
+    open::{OpenTransactions, Phase},
+    overview::{TransactionState, TransactionStatus},
+    stuck::Choice,
+};
 
 /// The transactions over several shards that a proxy knows to be not done with.
 pub(crate) fn table(shared: &Shared) -> Table {
     let catalog = shared.meta.catalog();
-    let name = |shard: ShardId| shard_name(&catalog, shard);
+    let name = |shard: ShardId| catalog.shard_name(shard);
     let names = ["Xid", "State", "Anchor", "Shards", "Age", "Waits_for", "Session", "Statements"];
     let mut table = Table::of_text(&names).with_integer(4).with_integer(6).with_integer(7);
     for view in shared.registry.spread() {

@@ -2,10 +2,7 @@
 //! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
 
 use super::{Session, failure::Failure, schema::quoted, shared::Shared};
-use crate::{
-    distributed::control::{ControlConnection, ControlError},
-    error::SqlError,
-};
+use crate::error::SqlError;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
@@ -17,6 +14,7 @@ use shardline_router::{
     trigger::{guarded, plain},
     utf8_literal,
 };
+use shardline_txn_driver::control::{ControlConnection, ControlError};
 
 /// Why a table with triggers is not spread anew.
 pub(super) const NOT_SPREAD: &str = "the table that its rows go to would have none";

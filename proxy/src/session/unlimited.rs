@@ -1,7 +1,7 @@
 //! Settings that are about what a client is shown. What the proxy asks for itself must come whole, and as it expects it.
 
 use super::Session;
-use crate::state::SqlLiteral;
+use shardline_backend::state::SqlLiteral;
 
 const OF_RESULTS: [&str; 2] = ["sql_select_limit", "sql_quote_show_create"];
 

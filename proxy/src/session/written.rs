@@ -2,15 +2,13 @@
 //! and what must be free. Statements note it only while it can matter; of what was not
 //! noted the worst is assumed.
 
-use crate::{
-    error::SqlError,
-    txn::lock_key::{LockCheck, LockSet, LockSpace, TooManyLocks, Touched},
-};
+use crate::error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::{
     plan::TableName,
     touch::{Keys, Space, TouchedRows, Touches},
 };
+use shardline_txn::lock_key::{LockCheck, LockSet, LockSpace, TooManyLocks, Touched};
 use smallvec::SmallVec;
 use std::sync::Arc;
 

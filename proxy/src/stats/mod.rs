@@ -17,11 +17,11 @@ pub use series::{Point, SERIES_SPAN};
 pub use slow::{ShardTime, SlowStatement};
 pub use traces::{TraceParent, TracedStatement};
 
-use crate::backend::WorkerId;
 use digests::{DigestTable, Slot};
 use keys::{KeySamples, Sampling};
 use parking_lot::Mutex;
 use series::{Counters, Series};
+use shardline_backend::WorkerId;
 use shardline_meta_client::rpc::ProxyLoad;
 use shardline_model::{id::ShardId, sample::SampledStatement};
 use shardline_router::{
@@ -67,7 +67,7 @@ struct Worker {
 
 /// The statement that a session runs, as far as statistics go.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observed {
+pub struct Observed {
     slot: Option<Slot>,
     shards: SmallVec<[ShardId; 4]>,
     times: SmallVec<[(ShardId, Duration); 4]>,
@@ -136,7 +136,7 @@ impl Observed {
 }
 
 /// How a statement ended.
-pub(crate) struct Ended<'a> {
+pub struct Ended<'a> {
     pub(crate) started: Instant,
     pub(crate) ended: Instant,
     /// The number of its error.

@@ -3,11 +3,12 @@
 use super::{Finding, full};
 use crate::{
     error::{MoveError, Side},
-    session::{Session, text},
+    session::Session,
     spec::TableSpec,
     table::Table,
 };
 use shardline_binlog::{literal, undo::Generated};
+use shardline_mysql::connection::text;
 use std::sync::Arc;
 
 /// What is wrong with a table's definition.

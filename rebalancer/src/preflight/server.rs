@@ -3,13 +3,14 @@
 use super::Finding;
 use crate::{
     error::{MoveError, Side},
-    session::{Session, text},
+    session::Session,
     spec::MoveSpec,
     state,
     table::Table,
     units::Membership,
 };
 use shardline_binlog::{Family, literal};
+use shardline_mysql::connection::text;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A log should be kept for as long as a move may be paused.

@@ -5,7 +5,7 @@ use crate::{
     network::Network,
     oracle::{BranchTruth, Invariant, Oracle},
 };
-use shardline_proxy::txn::{
+use shardline_txn::{
     outcome::{Decision, Outcome, Standing, standing},
     xid::Xid,
 };
@@ -56,7 +56,7 @@ fn remains(oracle: &Oracle, xid: Xid) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::{oracle::Invariant, seeds};
-    use shardline_proxy::txn::rules::Rule;
+    use shardline_txn::rules::Rule;
 
     #[test]
     fn it_holds() {

@@ -4,7 +4,7 @@ use crate::{
     oracle::{BranchTruth, Invariant},
     server::{Change, Server},
 };
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 
 pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
     for change in changes {
@@ -22,7 +22,7 @@ pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
 #[cfg(test)]
 mod tests {
     use crate::{oracle::Invariant, seeds};
-    use shardline_proxy::txn::rules::Rule;
+    use shardline_txn::rules::Rule;
 
     #[test]
     fn it_holds() {

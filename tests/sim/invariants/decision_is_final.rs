@@ -20,7 +20,7 @@ pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
 #[cfg(test)]
 mod tests {
     use crate::{oracle::Invariant, seeds};
-    use shardline_proxy::txn::rules::Rule;
+    use shardline_txn::rules::Rule;
 
     #[test]
     fn it_holds() {

@@ -17,7 +17,8 @@ use crate::{
     oracle::{BranchTruth, Oracle, Truth},
     server::{Change, Server},
 };
-use shardline_proxy::txn::xid::{Incarnation, Xid};
+use shardline_model::id::Incarnation;
+use shardline_txn::xid::Xid;
 
 /// What a local commit is a part of.
 pub(crate) fn owner(changes: &[Change]) -> Option<Xid> {

@@ -7,7 +7,7 @@ use crate::{
     packet::shard_of,
     world::ACCOUNTS,
 };
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 
 pub(crate) fn at_the_end(network: &Network, oracle: &Oracle) {
     let (mut total, mut any_stuck) = (0, false);

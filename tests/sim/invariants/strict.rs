@@ -69,7 +69,7 @@ mod tests {
         moment::{Run, run},
         seeds::{each, seeds},
     };
-    use shardline_proxy::txn::rules::{Rule, Rules};
+    use shardline_txn::rules::{Rule, Rules};
 
     const SEEDS_FOR_A_BUG: u64 = 400;
 

@@ -9,7 +9,7 @@ use crate::{
     world::SHARDS,
 };
 use shardline_model::id::ShardId;
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 
 pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
     for change in changes {
@@ -42,8 +42,7 @@ pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
 pub(crate) fn when_swept(network: &Network, leases: &Leases, oracle: &Oracle) {
     for server in network.servers.iter() {
         server.with(|state| {
-            let dead =
-                |xid: &shardline_proxy::txn::xid::Xid| leases.over.contains(&xid.incarnation);
+            let dead = |xid: &shardline_txn::xid::Xid| leases.over.contains(&xid.incarnation);
             let gtx = state.tables.gtx.keys().filter(|xid| dead(xid)).count();
             let fences = state.tables.branch.keys().filter(|xid| dead(xid)).count();
             oracle.check(Invariant::TombstoneOutlives, gtx + fences == 0, || {
@@ -59,7 +58,7 @@ pub(crate) fn when_swept(network: &Network, leases: &Leases, oracle: &Oracle) {
 #[cfg(test)]
 mod tests {
     use crate::{oracle::Invariant, seeds};
-    use shardline_proxy::txn::rules::Rule;
+    use shardline_txn::rules::Rule;
 
     #[test]
     fn it_holds() {

@@ -6,7 +6,7 @@ use crate::{
     network::Network,
     oracle::{Invariant, Oracle},
 };
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 
 /// Five seconds after all was up again.
 pub(crate) fn when_healed(network: &Network, oracle: &Oracle, healed: Micros) {

@@ -3,7 +3,7 @@
 //! undone, carries that branch's lock.
 
 use crate::{client::lock_of, oracle::Invariant, server::Server};
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 
 pub(crate) fn after_commit(server: &Server) {
     let mut faults = Vec::new();

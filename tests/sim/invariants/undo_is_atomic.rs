@@ -5,7 +5,7 @@ use crate::{
     oracle::{Account, BranchTruth, Invariant},
     server::{Change, Server},
 };
-use shardline_proxy::txn::outcome::Decision;
+use shardline_txn::outcome::Decision;
 use std::collections::BTreeSet;
 
 pub(crate) fn before_commit(server: &Server, changes: &[Change]) {

@@ -171,7 +171,9 @@ fn provoked(point: &str) -> Vec<String> {
 
 #[test]
 fn every_fault_point_of_the_proxy_is_known() -> Result<()> {
-    let mut folders = vec![shardline_tests::checkout().join("proxy/src")];
+    let mut folders = ["proxy/src", "proxy/txn-driver/src"]
+        .map(|path| shardline_tests::checkout().join(path))
+        .to_vec();
     let mut found = BTreeSet::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {

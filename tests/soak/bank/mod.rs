@@ -6,8 +6,6 @@
 //! - `SHARDLINE_BANK_SEED=17` chooses the same operations and faults again. Real processes are
 //!   not deterministic: the seed repeats the schedule, not what happens.
 
-use shardline_tests::splitmix as random;
-
 mod deed;
 mod ledger;
 mod steps;

@@ -7,7 +7,7 @@
 use anyhow::{Context, Result};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_proxy::txn::xid::Xid;
+use shardline_txn::xid::Xid;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},

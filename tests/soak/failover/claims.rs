@@ -8,14 +8,14 @@ use crate::failover::{
 use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use shardline_base::Shutdown;
-use shardline_console::supervisor::{
+use shardline_failover::{
     SupervisorError,
     claim::{Claim, Premise},
     member::Member,
     provision::empty,
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
-use shardline_rebalancer::driver::Account;
+use shardline_mysql::account::Account;
 use shardline_tests::{
     wait,
     witness::{Clients, Place},

@@ -3,7 +3,7 @@
 use crate::failover::world::World;
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{server, sql, wait};
 use std::{fs, time::Duration};
 

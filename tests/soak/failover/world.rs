@@ -4,7 +4,7 @@ use crate::failover::faults::{Fault, Struck, signal};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, Opts};
 use rustix::process::Signal;
-use shardline_console::local::leftover;
+use shardline_local::leftover;
 use shardline_model::catalog::ServerAddress;
 use shardline_tests::{
     UpCluster,

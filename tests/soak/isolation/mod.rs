@@ -4,17 +4,13 @@
 //!
 //! `SHARDLINE_ISOLATION_TRANSACTIONS=20000` runs so many instead of 600 (nightly).
 
-use shardline_tests::splitmix as random;
-
-mod client;
-mod history;
-
 use adya::{Opts, Report, Valid, Workload, check};
 use anyhow::{Context, Result, ensure};
 use client::Client;
 use history::{History, Operation, Outcome};
 use mysql_async::prelude::Queryable;
 use random::Random;
+use shardline_sim as random;
 use shardline_tests::{Cluster, ClusterConfig, sql, wait};
 use std::{
     collections::{HashMap, HashSet},
@@ -24,6 +20,9 @@ use std::{
     },
     time::Duration,
 };
+
+mod client;
+mod history;
 
 /// Transactions of one run, if nothing else is said.
 const TRANSACTIONS: u64 = 600;

@@ -3,7 +3,7 @@
 use super::http::Caller;
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use shardline_console::api::{endpoint::Rule, handlers};
+use shardline_api::{endpoint::Rule, handlers};
 use shardline_model::access::Role;
 use shardline_tests::UpCluster;
 

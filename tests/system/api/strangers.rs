@@ -2,7 +2,7 @@
 
 use super::http::{Caller, raw};
 use anyhow::{Result, ensure};
-use shardline_console::api::{endpoint::Rule, handlers};
+use shardline_api::{endpoint::Rule, handlers};
 use shardline_tests::UpCluster;
 
 /// A path with something in place of its parts.

@@ -3,10 +3,8 @@
 use super::stream::{self, Position};
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use shardline_binlog::gtid::GtidSet;
-use shardline_binlog::transaction::TransactionId;
-use shardline_binlog::{Body, Family};
-use shardline_console::local::settings::ServerTuning;
+use shardline_binlog::{Body, Family, gtid::GtidSet, transaction::TransactionId};
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, server::mysql_programs, sql, timing, wait};
 use std::time::Duration;
 

@@ -1,13 +1,16 @@
 //! Compensation round trip: after a random transaction was committed and undone from the binlog, the
 //! table is what it was, to the byte.
 
-use super::random::Random;
-use super::table::{Table, definition};
-use super::{stream, undoing};
+use super::{
+    random::Random,
+    stream,
+    table::{Table, definition},
+    undoing,
+};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_binlog::Family;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, server::mysql_programs, sql};
 
 /// How many transactions are made and undone in one run.

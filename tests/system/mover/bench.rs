@@ -3,9 +3,10 @@
 use anyhow::Result;
 use mysql_async::Conn;
 use shardline_binlog::Family;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_model::{key::KeyType, placement::Units};
-use shardline_rebalancer::{Endpoint, MoveSpec, Mover, Settings, TableSpec};
+use shardline_mysql::account::Endpoint;
+use shardline_rebalancer::{MoveSpec, Mover, Settings, TableSpec};
 use shardline_tests::{
     Server,
     server::{account, mysql_programs, programs},

@@ -3,7 +3,7 @@
 use super::{ends_with, json};
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
-use shardline_console::local::leftover;
+use shardline_local::leftover;
 use shardline_tests::{UpCluster, sql};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::{check, ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, UpCluster, folder::Folder, server, sql};
 
 #[tokio::test(flavor = "multi_thread")]

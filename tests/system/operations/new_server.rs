@@ -2,7 +2,7 @@
 
 use super::ends_with;
 use anyhow::{Context, Result, ensure};
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, UpCluster, sql};
 
 #[tokio::test(flavor = "multi_thread")]

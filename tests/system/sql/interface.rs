@@ -5,11 +5,9 @@
 use anyhow::{Context, Result, ensure};
 use clap::{Command, CommandFactory};
 use serde_json::Value;
-use shardline_console::{
-    api::{handlers, openapi},
-    cli::Cli,
-    exit::Reason,
-};
+use shardline_admin::exit::Reason;
+use shardline_api::{handlers, openapi};
+use shardline_console::cli::Cli;
 use shardline_formats::schema;
 use shardline_tests::{Database, checkout, sql};
 use std::{collections::BTreeSet, fs, path::Path};

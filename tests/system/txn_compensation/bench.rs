@@ -2,28 +2,25 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
+use shardline_backend::{PoolConfig, PoolSet, config::BackendAccount};
 use shardline_binlog::Family;
-use shardline_console::local::settings::ServerTuning;
+use shardline_local::settings::ServerTuning;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
-    id::{GroupId, ShardId},
-};
-use shardline_proxy::{
-    backend::{PoolConfig, PoolSet},
-    config::BackendAccount,
-    testing::Compensation,
-    txn::{
-        lock_key::{LockSet, LockSpace, Touched},
-        outcome::Settlement,
-        sql::{self, Names},
-        xid::{Incarnation, Xid},
-    },
+    id::{GroupId, Incarnation, ShardId},
 };
 use shardline_tests::{
     Server,
     server::{account, mysql_programs},
     sql as run,
 };
+use shardline_txn::{
+    lock_key::{LockSet, LockSpace, Touched},
+    outcome::Settlement,
+    sql::{self, Names},
+    xid::Xid,
+};
+use shardline_txn_driver::testing::Compensation;
 use std::sync::Arc;
 
 pub(crate) const ANCHOR: ShardId = ShardId(1);

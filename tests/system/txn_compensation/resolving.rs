@@ -4,12 +4,12 @@ use super::bench::{ANCHOR, BRANCH, Bench, INCARNATION, locks, names, proxy, xid}
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_base::Shutdown;
-use shardline_proxy::txn::{
+use shardline_tests::{sql as run, wait};
+use shardline_txn::{
     forget::Committed,
     recovery::{Resolution, Undecided},
     sql,
 };
-use shardline_tests::{sql as run, wait};
 use std::{sync::Arc, time::Duration};
 
 const SETUP: [&str; 2] =

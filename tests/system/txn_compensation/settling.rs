@@ -4,9 +4,8 @@ use super::bench::{BRANCH, Bench, INCARNATION, names, proxy, xid};
 use crate::binlog::{random::Random, table::Table};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_proxy::txn::{outcome::Settlement, sql};
-use shardline_tests::sql as run;
-use shardline_tests::timing;
+use shardline_tests::{sql as run, timing};
+use shardline_txn::{outcome::Settlement, sql};
 use std::{sync::Arc, time::Instant};
 
 const ROUNDS: u64 = 25;

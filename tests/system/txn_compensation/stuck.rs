@@ -3,8 +3,8 @@
 use super::bench::{BRANCH, Bench, names, xid};
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;
-use shardline_proxy::txn::{outcome::Settlement, sql};
 use shardline_tests::sql as run;
+use shardline_txn::{outcome::Settlement, sql};
 
 /// A branch that changes four rows, twice one of them, of which another has changed two since.
 async fn stuck_branch(bench: &mut Bench) -> Result<()> {

@@ -5,7 +5,7 @@ use super::{BEGIN_WITH, Bank, SOON, TOTAL, load, number_of, total, value_of};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_base::Shutdown;
-use shardline_console::local::Programs;
+use shardline_local::Programs;
 use shardline_tests::{
     server::{mysql_programs, programs},
     sql, timing, wait,

@@ -14,13 +14,11 @@
 pub mod definition;
 mod expression;
 pub mod image;
-mod plan;
+pub mod plan;
 pub mod sql_type;
 
+use crate::{rows::ChangeKind, transaction::RowChange};
 use thiserror::Error;
-
-use crate::rows::ChangeKind;
-use crate::transaction::RowChange;
 
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
 pub use sql_type::SqlType;

@@ -2,12 +2,11 @@
 
 mod compressed;
 mod decimal;
-mod decode;
+pub(crate) mod decode;
 mod temporal;
 
-use std::hash::{Hash, Hasher};
-
 use bytes::Bytes;
+use std::hash::{Hash, Hasher};
 
 pub use decimal::Decimal;
 pub(crate) use decode::{decode, padded};

@@ -2,10 +2,10 @@
 
 use super::super::single::SingleRun;
 use crate::{
-    backend::TextLimits,
     session::{Session, failure::Failure},
     summed::Summed,
 };
+use shardline_backend::TextLimits;
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 

@@ -12,9 +12,9 @@ use crate::{
         Session,
         failure::{BackendFailure, Failure, server_error},
     },
-    state::{LockWaits, SessionState},
 };
 use bytes::Bytes;
+use shardline_backend::state::{LockWaits, SessionState};
 use shardline_router::plan::InsertId;
 use shardline_wire::{
     Capabilities, OkPacket,
@@ -122,7 +122,7 @@ impl Session {
 }
 
 /// Sends the statement under a state.
-pub(in crate::execute) async fn send(
+pub(crate) async fn send(
     scratch: &mut Scratch,
     state: &SessionState,
     run: &SingleRun<'_>,

@@ -7,11 +7,11 @@ use super::{
     scratch::{Scratch, Sent},
 };
 use crate::{
-    backend::PooledConnection,
     error::SqlError,
     session::{Session, branches::WatchFailure, failure::Failure},
 };
 use bytes::Bytes;
+use shardline_backend::PooledConnection;
 use shardline_router::plan::{Fetch, ShardStatement};
 use shardline_wire::row::TextRow;
 use std::time::Instant;

@@ -7,8 +7,8 @@ use super::{
 use crate::{
     error::SqlError,
     session::{Session, answer::Protocol, failure::Failure},
-    state::{Names, SessionState, StateError},
 };
+use shardline_backend::state::{Names, SessionState, StateError};
 use shardline_router::plan::{Carried, DERIVED_TABLE, Fetch, FetchColumn, Groups, Whole};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},

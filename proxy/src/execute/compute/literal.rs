@@ -10,7 +10,7 @@ use shardline_router::plan::Carried;
 pub(in crate::execute) struct Unfit;
 
 /// Appends a value; None is NULL.
-pub(in crate::execute) fn write(
+pub(crate) fn write(
     carried: Carried,
     value: Option<&[u8]>,
     out: &mut Vec<u8>,

@@ -2,11 +2,13 @@
 
 use super::{definition, keys::Order};
 use crate::{
-    backend::{BackendError, PooledConnection, TextLimits},
     config::Limits,
     error::SqlError,
     execute::outgoing::Outgoing,
     session::failure::{BackendFailure, Failure, server_error},
+};
+use shardline_backend::{
+    BackendError, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral, StateError},
 };
 use shardline_model::{catalog::UniqueKey, id::ShardId, predicate::quote_identifier};
@@ -29,7 +31,7 @@ pub(super) enum Sent {
 }
 
 /// The connection, and what may still be brought to it.
-pub(in crate::execute) struct Scratch {
+pub(crate) struct Scratch {
     pub(in crate::execute) connection: PooledConnection,
     name: String,
     /// The tables that were made, as they are named in statements.
@@ -484,7 +486,7 @@ impl Scratch {
 
 /// Whether a server takes every value that these columns may have in strict modes too. An ENUM may have one that is none of
 /// its own, number 0, which only other modes store.
-pub(in crate::execute) fn takes_strictly(columns: &[FetchColumn]) -> bool {
+pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
     columns.iter().all(|column| column.carried != Carried::Code)
 }
 
@@ -535,11 +537,11 @@ fn text(value: &str) -> Result<SqlLiteral, SqlError> {
     SqlLiteral::text(value.as_bytes(), None).map_err(|error| SqlError::internal(error.to_string()))
 }
 
-pub(in crate::execute) fn full_name(table: &TableName) -> String {
+pub(crate) fn full_name(table: &TableName) -> String {
     format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.table))
 }
 
-pub(in crate::execute) fn unreadable() -> Failure {
+pub(crate) fn unreadable() -> Failure {
     SqlError::internal("a shard sent a row of another shape than was asked for").into()
 }
 

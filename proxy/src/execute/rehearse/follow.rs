@@ -6,12 +6,12 @@ use super::{
     outcome::Writing,
 };
 use crate::{
-    backend::TextLimits,
     error::SqlError,
     execute::write::Steps,
     session::{Session, failure::Failure, written::Note},
 };
 use bytes::Bytes;
+use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{Follow, ShardStatement, Write};
 use std::collections::{BTreeMap, BTreeSet};

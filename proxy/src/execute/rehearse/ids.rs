@@ -10,10 +10,10 @@ use super::super::{
     single::SingleRun,
 };
 use crate::{
-    backend::TextLimits,
     error::SqlError,
     session::{Session, branches::WatchFailure, failure::Failure},
 };
+use shardline_backend::TextLimits;
 use shardline_model::predicate::quote_identifier;
 use shardline_router::plan::{FilledIds, InsertId, Outcome, Rehearsal};
 use shardline_wire::relay::End;

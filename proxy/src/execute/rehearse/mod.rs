@@ -15,7 +15,6 @@ use super::{
     write::Steps,
 };
 use crate::{
-    backend::TextLimits,
     error::SqlError,
     session::{
         Session,
@@ -24,9 +23,12 @@ use crate::{
         transaction::Access,
         written::Note,
     },
-    state::{SessionState, SqlLiteral},
 };
 use bytes::Bytes;
+use shardline_backend::{
+    TextLimits,
+    state::{SessionState, SqlLiteral},
+};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{InsertId, Rehearsal};
 use shardline_wire::{

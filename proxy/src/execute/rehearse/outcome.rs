@@ -14,9 +14,9 @@ use crate::{
     error::SqlError,
     execute::stream::{next_row, open_rows},
     session::{Session, failure::Failure, written::Note},
-    state::{Names, SessionState, SqlLiteral},
 };
 use bytes::Bytes;
+use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::id::ShardId;
 use shardline_router::{
     plan::{Outcome, ShardStatement, Write},

@@ -8,10 +8,10 @@ use crate::{
     schema_change::without_counter,
     session::{
         schema::{self, Definition, TextRow, quoted},
-        shared::{Shared, shard_name},
+        shared::Shared,
     },
-    state::{Names, SessionState, SqlLiteral},
 };
+use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::{
     catalog::Catalog, change::Change, declared::TableSharding, id::ShardId, schema::SchemaTold,
     version::ClusterVersion,
@@ -145,7 +145,7 @@ async fn owner(shared: &Shared, name: &TableName, shards: &[ShardId]) -> Result<
         several => {
             let catalog = shared.meta.catalog();
             let names: Vec<String> =
-                several.iter().map(|shard| shard_name(&catalog, *shard)).collect();
+                several.iter().map(|shard| catalog.shard_name(*shard)).collect();
             Err(SqlError::not_supported(
                 format!("it has rows on several shards ({})", names.join(", ")),
                 "merge them on one of these servers, then run CREATE DATABASE IF NOT EXISTS again",
@@ -186,6 +186,6 @@ fn shards(shared: &Shared) -> Vec<ShardId> {
 async fn query(shared: &Shared, shard: ShardId, sql: &str) -> Result<Vec<TextRow>, SqlError> {
     let rows = shared.distributed.control.query(shard, sql).await;
     rows.map(texts).map_err(|error| {
-        SqlError::shard_unreachable(&shard_name(&shared.meta.catalog(), shard), &error.to_string())
+        SqlError::shard_unreachable(&shared.meta.catalog().shard_name(shard), &error.to_string())
     })
 }

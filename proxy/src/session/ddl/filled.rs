@@ -3,10 +3,10 @@
 
 use super::{check_database, full_name, prepare::first_shard};
 use crate::{
-    backend::BackendStatement,
     error::SqlError,
     session::{Position, Session, failure::Failure, schema::quoted, statement::Statement},
 };
+use shardline_backend::BackendStatement;
 use shardline_router::plan::{Ddl, DdlKind, Filling, TableName};
 use std::time::Instant;
 
@@ -71,7 +71,7 @@ impl Session {
 }
 
 /// The names of a query's columns, quoted.
-pub(in crate::session) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError> {
+pub(crate) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError> {
     let names = prepared.columns.iter().map(|column| {
         let name = String::from_utf8(column.name.to_vec());
         name.map(|name| quoted(&name))
@@ -82,7 +82,7 @@ pub(in crate::session) fn names(prepared: &BackendStatement) -> Result<Vec<Strin
 }
 
 /// Appends the query to the head of a CREATE TABLE, so that the table gets its columns and none of its rows.
-pub(in crate::session) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
+pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
     let with = query.get(..4).is_some_and(|word| word.eq_ignore_ascii_case(b"with"));
     let (before, behind): (&[u8], &[u8]) = match with {
         true => (b" AS SELECT * FROM (", b") AS `query` LIMIT 0"),
@@ -94,7 +94,7 @@ pub(in crate::session) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
 }
 
 /// The statement that brings the query's rows to the table.
-pub(in crate::session) fn insert(
+pub(crate) fn insert(
     filling: Filling,
     table: &TableName,
     names: &[String],

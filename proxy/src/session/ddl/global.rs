@@ -11,8 +11,8 @@ use crate::{
         schema::{Definition, quoted},
         trigger,
     },
-    state::{Names, SessionState},
 };
+use shardline_backend::state::{Names, SessionState};
 use shardline_model::{
     catalog::{Catalog, Column, Table, UniqueKey},
     change::{Change, ChangeError},
@@ -28,7 +28,7 @@ use std::time::Instant;
 /// Rows that are brought at once, and locked meanwhile.
 const PAGE: usize = 500;
 /// Names of the tables that hold indexes begin so.
-pub(in crate::session) const PREFIX: &str = "_shardline_index_";
+pub(crate) const PREFIX: &str = "_shardline_index_";
 /// A table that the catalog numbers later.
 const UNKNOWN: TableId = TableId(0);
 /// The table that the same schema change makes.

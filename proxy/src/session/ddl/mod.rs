@@ -31,11 +31,9 @@ use super::{
     settings::{is_hidden_database, is_system_database},
     transaction::Access,
 };
-use crate::{
-    backend::{TextLimits, TextResult},
-    error::{SqlError, number},
-};
+use crate::error::{SqlError, number};
 use change::object;
+use shardline_backend::{TextLimits, TextResult};
 use shardline_model::{
     catalog::{Catalog, UniqueKey},
     change::Change,

@@ -15,8 +15,8 @@ use crate::{
         shared::Shared,
         trigger,
     },
-    state::{Names, SessionState},
 };
+use shardline_backend::state::{Names, SessionState};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, declared::TableSharding, id::JobId};
 use shardline_router::{

@@ -14,8 +14,8 @@ use crate::{
         schema::{Definition, quoted},
         settings::OWN_SCHEMA,
     },
-    state::SqlLiteral,
 };
+use shardline_backend::state::SqlLiteral;
 use shardline_model::{
     catalog::{Catalog, Column},
     id::ShardId,
@@ -149,7 +149,7 @@ impl Session {
             let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
             let unmoded = session.state.set_variable("sql_mode", no_mode);
             unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
-            session.state.set_names(crate::state::Names::utf8mb4());
+            session.state.set_names(shardline_backend::state::Names::utf8mb4());
             // MySQL leaves the database out that the session is in.
             session.state.set_database(Some(OWN_SCHEMA));
             let sql = format!("SHOW CREATE VIEW {}", super::full_name(&copy));
@@ -232,7 +232,7 @@ impl Session {
         let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
         let unmoded = self.state.set_variable("sql_mode", no_mode);
         unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
-        self.state.set_names(crate::state::Names::utf8mb4());
+        self.state.set_names(shardline_backend::state::Names::utf8mb4());
         let made = self.on_shard(shard, create.as_bytes()).await;
         self.state = own;
         made?;

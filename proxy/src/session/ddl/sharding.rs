@@ -2,18 +2,19 @@
 
 use crate::{error::SqlError, session::schema::Definition};
 use shardline_model::{
-    catalog::{Catalog, ColocationGroup, Table, TableKind},
+    catalog::{Catalog, Table, TableKind},
     declared::{ColocateWith, ListUnit, ShardingFunction, TableSharding},
     id::ShardId,
     key::{Key, KeyPart, KeyType, KeyUse},
     placement::{Placement, RangeUnit},
-    predicate,
 };
 use shardline_router::{
-    clause::literal_value,
-    plan::{ListClauseUnit, RangeClauseUnit, ShardingClause, TableName},
+    clause::{
+        literal_value,
+        of_table::{literal, literals},
+    },
+    plan::{ListClauseUnit, RangeClauseUnit, ShardingClause},
 };
-use std::collections::BTreeMap;
 
 /// The declaration of a new table from its clause.
 ///
@@ -146,70 +147,4 @@ fn key_part(text: &str, name: &str, definition: &Definition) -> Result<KeyPart, 
             "{text} in the sharding clause is no value of column '{name}': {error}"
         ))
     })
-}
-
-/// The clause that makes the same table again; None where no clause is needed.
-pub(crate) fn clause_of(table: &Table, catalog: &Catalog) -> Option<ShardingClause> {
-    let sharding = match &table.kind {
-        TableKind::Broadcast => return Some(ShardingClause::Broadcast),
-        TableKind::Single { shard } => {
-            let home = catalog.databases.get(&table.database).map(|database| database.home);
-            let name = catalog.shards.get(shard).map(|shard| shard.name.clone());
-            return (home != Some(*shard)).then_some(ShardingClause::Single { shard: name });
-        }
-        TableKind::Sharded(sharding) => sharding,
-    };
-    let group = catalog.groups.get(&sharding.group)?;
-    let columns: Vec<String> = table.key_column_names().into_iter().map(str::to_owned).collect();
-    let first = catalog
-        .tables()
-        .filter(|other| other.sharding().is_some_and(|other| other.group == sharding.group))
-        .min_by_key(|other| other.id)?;
-    let colocate = (first.id != table.id)
-        .then(|| TableName { database: first.database.clone(), table: first.name.clone() });
-    let own_units = colocate.is_none();
-    Some(match &group.placement {
-        Placement::Hash(_) => ShardingClause::Hash { columns, colocate },
-        Placement::Range(units) => {
-            let units = units.iter().filter(|_| own_units).map(|unit| RangeClauseUnit {
-                less_than: unit.less_than.as_ref().map(|key| literals(key, group)),
-                shard: name_of(unit.shard, catalog),
-            });
-            ShardingClause::Range { columns, units: units.collect(), colocate }
-        }
-        Placement::List(map) => {
-            let mut by_shard: BTreeMap<ShardId, Vec<Vec<String>>> = BTreeMap::new();
-            for (key, shard) in map.values.iter().filter(|_| own_units) {
-                by_shard.entry(*shard).or_default().push(literals(key, group));
-            }
-            let units = by_shard
-                .into_iter()
-                .map(|(shard, values)| ListClauseUnit { values, shard: name_of(shard, catalog) });
-            let default = map.default.filter(|_| own_units);
-            let default = default.map(|shard| name_of(shard, catalog));
-            ShardingClause::List { columns, units: units.collect(), default, colocate }
-        }
-    })
-}
-
-fn name_of(shard: ShardId, catalog: &Catalog) -> String {
-    catalog.shards.get(&shard).map_or_else(|| shard.to_string(), |shard| shard.name.clone())
-}
-
-fn literals(key: &[KeyPart], group: &ColocationGroup) -> Vec<String> {
-    key.iter().zip(&group.key_types).map(|(part, key_type)| literal(part, key_type)).collect()
-}
-
-/// A key's part as the clause writes it.
-fn literal(part: &KeyPart, key_type: &KeyType) -> String {
-    match part {
-        KeyPart::Text(bytes) => match std::str::from_utf8(bytes) {
-            Ok(text) => format!("'{}'", text.replace('\'', "''")),
-            Err(_) => predicate::literal_sql(part, key_type),
-        },
-        KeyPart::Collated(_, value) => format!("'{}'", value.text.replace('\'', "''")),
-        KeyPart::Integer(_) | KeyPart::Decimal(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
-            predicate::literal_sql(part, key_type)
-        }
-    }
 }

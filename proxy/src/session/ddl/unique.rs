@@ -83,7 +83,7 @@ pub(super) fn has_renamed(before: &str, after: &str, key: &UniqueKey) -> bool {
 }
 
 /// A definition as clients know it: with the keys that are unique over all shards.
-pub(in crate::session) fn shown(definition: &str, keys: &[UniqueKey]) -> String {
+pub(crate) fn shown(definition: &str, keys: &[UniqueKey]) -> String {
     let mut text = definition.to_owned();
     // ANSI_QUOTES
     let is_ansi = definition.starts_with("CREATE TABLE \"");

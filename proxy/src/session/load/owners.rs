@@ -1,13 +1,13 @@
 //! Has a server compute the shards of lines whose keys it converts, such as `2025/03/04`.
 
 use crate::{
-    backend::TextLimits,
     error::SqlError,
     session::{
         Session,
         failure::{BackendFailure, Failure},
     },
 };
+use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::load::{LineOwner, Load, OwnerQueries};
 
@@ -48,7 +48,7 @@ impl Session {
         let shard = self.any_shards(catalog).first().copied().ok_or_else(SqlError::no_shards)?;
         let mut connection = self.connection_aside(shard).await?;
         let mut state = self.state_alone();
-        state.set_names(crate::state::Names::utf8mb4());
+        state.set_names(shardline_backend::state::Names::utf8mb4());
         let asked = async {
             connection.apply(&state).await?;
             connection.query_ok(queries.create.as_bytes()).await?;

@@ -5,9 +5,9 @@ use crate::{
     error::SqlError,
     procedure::Frame,
     session::{Position, Session, schema::quoted},
-    state::{Names, SqlLiteral},
 };
 use parking_lot::Mutex;
+use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::{definer::Definer, id::ShardId};
 use shardline_router::{
     definer::Clauses,

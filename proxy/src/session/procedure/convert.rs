@@ -3,10 +3,7 @@
 
 use super::Stopped;
 use crate::{
-    backend::chain,
-    distributed::setup::Readiness,
     error::SqlError,
-    merge::DECIMALS_NOT_FIXED,
     procedure::{
         Conversion, Frame,
         value::{Value, is_of},
@@ -14,11 +11,14 @@ use crate::{
     session::{Session, failure::Failure},
 };
 use bytes::Bytes;
+use shardline_base::chain;
+use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     procedure::{Charset, Kind, Target, Variable, with_digits},
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
+use shardline_txn_driver::setup::Readiness;
 use shardline_wire::{
     column::ColumnDefinition,
     value::{ColumnType, Layout},
@@ -30,7 +30,7 @@ const NO_FUNCTION: u16 = 1305;
 
 /// A value with its column.
 #[derive(Clone, Debug)]
-pub(in crate::session) struct Cell {
+pub(crate) struct Cell {
     pub(in crate::session) column: ColumnDefinition,
     pub(in crate::session) value: Option<Bytes>,
 }
@@ -78,7 +78,7 @@ impl Cell {
 
 /// A query that gives an expression's value. A query in parentheses is that query: its rows need not be brought
 /// to one server.
-pub(in crate::session) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
+pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
     let inner = || {
         let tokens = Lexer::tokenize(expression, mode).ok()?;
         let mut depth = 0_usize;

@@ -2,7 +2,6 @@
 
 use super::{Stopped, convert::Cell};
 use crate::{
-    backend::TextResult,
     error::SqlError,
     session::{
         Position, Session,
@@ -10,9 +9,9 @@ use crate::{
         failure::{Failure, server_error},
         statement::Statement,
     },
-    state::Names,
 };
 use bytes::{Buf, Bytes, BytesMut};
+use shardline_backend::{TextResult, state::Names};
 use shardline_wire::{
     Capabilities, ErrPacket,
     column::{self, ColumnDefinition},

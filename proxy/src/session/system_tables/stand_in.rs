@@ -1,15 +1,14 @@
 //! What stands for a table of `information_schema`: a derived one with the same columns. Pure.
 
 use super::named::Query;
-use crate::{
-    distributed::restricted::ROLE_PREFIX, registry::SessionView, session::ddl::global::PREFIX,
-};
+use crate::{registry::SessionView, session::ddl::global::PREFIX};
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
     predicate::quote_identifier,
 };
 use shardline_router::{reserved::OWN_SCHEMA, trigger};
+use shardline_txn_driver::restricted::ROLE_PREFIX;
 
 pub(super) const TABLES: &str = "TABLES";
 pub(super) const PARTITIONS: &str = "PARTITIONS";

@@ -1,0 +1,16 @@
+//! Kinds of the catalog records that hold settings, which a backup includes.
+
+/// Overrides of alarm rules.
+pub const RULE_SETTINGS: &str = "alarm-rule";
+
+/// Alarm receivers.
+pub const RECEIVERS: &str = "alarm-receiver";
+
+/// Backup schedules.
+pub const SCHEDULES: &str = "backup-schedule";
+
+/// The two-person approval policy.
+pub const APPROVAL_POLICY: &str = "approval-policy";
+
+/// The inspection schedule.
+pub const INSPECTION_SCHEDULE: &str = "inspection-schedule";

@@ -1,0 +1,165 @@
+//! Connections to the shards' servers, for questions and for definitions.
+
+use crate::error::OperationError;
+use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
+use shardline_base::chain;
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::{account::Account, version::unsupported_server};
+use std::{collections::BTreeMap, time::Duration};
+
+/// How long a server may take to let somebody in.
+const LOGIN_MAX: Duration = Duration::from_secs(5);
+/// How long one question may take: some read whole tables.
+const QUESTION_MAX: Duration = Duration::from_secs(600);
+/// Values come as they are stored, and statements mean what SHOW CREATE says.
+const SETTINGS: &str = "SET NAMES utf8mb4, character_set_results = binary, \
+     sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0, time_zone = '+00:00'";
+
+/// A logged-in connection to one server.
+pub struct Server {
+    name: String,
+    connection: Conn,
+}
+
+/// A row of an answer: None is NULL.
+pub type Values = Vec<Option<Vec<u8>>>;
+
+/// How to log in to a server with an account: preferably by its socket, else with TLS if the account has what
+/// proves servers.
+pub fn login(address: &ServerAddress, account: &Account) -> OptsBuilder {
+    let options = OptsBuilder::default()
+        .user(Some(&account.user))
+        .pass(Some(&account.password))
+        .prefer_socket(false)
+        .stmt_cache_size(0)
+        .tcp_nodelay(true);
+    let socket = address.socket.as_deref().filter(|path| std::path::Path::new(path).exists());
+    if let Some(socket) = socket {
+        return options.socket(Some(socket));
+    }
+    let tls = account.roots.as_ref().map(|roots| {
+        let pem = roots.pem.to_vec().into();
+        SslOpts::default().with_root_certs(vec![pem]).with_disable_built_in_roots(true)
+    });
+    options.ip_or_hostname(address.host.clone()).tcp_port(address.port).ssl_opts(tls)
+}
+
+impl Server {
+    /// A connection to a server that is called `name` in messages.
+    pub async fn connect(
+        name: &str,
+        address: &ServerAddress,
+        account: &Account,
+    ) -> Result<Self, OperationError> {
+        let options = login(address, account);
+        let failed = |reason: String| {
+            OperationError::unavailable(
+                "shard",
+                format!("shard {name} cannot be reached: {reason}"),
+            )
+        };
+        let login = tokio::time::timeout(LOGIN_MAX, Conn::new(options)).await;
+        let connection = login
+            .map_err(|_| failed(format!("no answer within {} s", LOGIN_MAX.as_secs())))?
+            .map_err(|error| failed(chain(&error)))?;
+        let mut server = Self { name: name.to_owned(), connection };
+        server.run(SETTINGS).await?;
+        Ok(server)
+    }
+
+    async fn answer(&mut self, sql: &str) -> Result<Vec<Row>, OperationError> {
+        let asked = tokio::time::timeout(QUESTION_MAX, self.connection.query::<Row, _>(sql)).await;
+        match asked {
+            Ok(Ok(rows)) => Ok(rows),
+            Ok(Err(error)) => Err(self.failed(sql, &chain(&error))),
+            Err(_) => {
+                let seconds = QUESTION_MAX.as_secs();
+                Err(self.failed(sql, &format!("no answer within {seconds} s")))
+            }
+        }
+    }
+
+    /// Refuses a server of a version or kind that is known not to work.
+    pub async fn refuse_unsupported(&mut self) -> Result<(), OperationError> {
+        let version = self.texts("SELECT VERSION()").await?.concat().concat();
+        let engine = self.texts("SHOW GLOBAL VARIABLES LIKE 'binlog_storage_engine'").await?;
+        let engine = engine.first().and_then(|row| row.get(1)).map(String::as_str);
+        unsupported_server(&version, engine).map_or(Ok(()), |reason| {
+            let message = format!("the server of shard {} is not supported: {reason}", self.name);
+            Err(OperationError::precondition("unsupported_server", message))
+        })
+    }
+
+    /// The rows of an answer.
+    pub async fn rows(&mut self, sql: &str) -> Result<Vec<Values>, OperationError> {
+        let rows = self.answer(sql).await?;
+        Ok(rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect())
+    }
+
+    /// Rows of texts by the names of their columns, in lower case.
+    pub async fn named(
+        &mut self,
+        sql: &str,
+    ) -> Result<Vec<BTreeMap<String, Option<String>>>, OperationError> {
+        let text = |value: Vec<u8>| String::from_utf8_lossy(&value).into_owned();
+        let named = |row: Row| {
+            let columns = row.columns();
+            let names = columns.iter().map(|column| column.name_str().to_ascii_lowercase());
+            names.zip(row.unwrap().into_iter().map(|value| bytes(value).map(text))).collect()
+        };
+        Ok(self.answer(sql).await?.into_iter().map(named).collect())
+    }
+
+    /// Rows of texts; NULL is the empty one.
+    pub async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
+        let text = |value: Option<Vec<u8>>| {
+            String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
+        };
+        let rows = self.rows(sql).await?;
+        Ok(rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect())
+    }
+
+    /// Runs a statement.
+    pub async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
+        self.rows(sql).await.map(|_| ())
+    }
+
+    fn failed(&self, sql: &str, reason: &str) -> OperationError {
+        let cut = sql.floor_char_boundary(200);
+        let message = format!("shard {}: {reason} (in: {})", self.name, &sql[..cut]);
+        OperationError::failed("statement", message)
+    }
+}
+
+fn bytes(value: Value) -> Option<Vec<u8>> {
+    match value {
+        Value::NULL => None,
+        Value::Bytes(bytes) => Some(bytes),
+        other @ (Value::Int(_)
+        | Value::UInt(_)
+        | Value::Float(_)
+        | Value::Double(_)
+        | Value::Date(..)
+        | Value::Time(..)) => Some(other.as_sql(false).trim_matches('\'').as_bytes().to_vec()),
+    }
+}
+
+/// A text as a literal.
+pub fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+/// A name as SQL has it.
+pub fn quoted_name(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// A number that a server said.
+pub fn number(text: &str) -> u64 {
+    text.parse().unwrap_or(0)
+}
+
+/// `host:port`.
+pub fn place(address: &ServerAddress) -> String {
+    format!("{}:{}", address.host, address.port)
+}

@@ -1,0 +1,197 @@
+//! Alarms, their rules, silences, and who is told.
+
+use super::{Empty, inspections::language};
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, QueryParameter, Rule},
+};
+use shardline_admin::error::OperationError;
+use shardline_model::access::Scope;
+use shardline_monitor::alarms::{
+    Alarm, RuleSetting, Silence,
+    receiver::{Form, Receiver},
+};
+use shardline_operations::{
+    alarms::{AckRequest, RuleView, SilenceRequest},
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    const ALARMS: &[QueryParameter] = &[
+        QueryParameter { name: "state", kind: "string", text: "open, or all with those over" },
+        QueryParameter { name: "lang", kind: "string", text: "en or zh" },
+    ];
+    let mut all = vec![
+        Endpoint::get::<Listing<Alarm>, _>("listAlarms", "/alarms", READ, list)
+            .query(ALARMS)
+            .cli("alarm list")
+            .does("Alarms, the newest first"),
+        Endpoint::post::<AckRequest, Alarm, _>("ackAlarm", "/alarms/{id}:ack", OPERATE, ack)
+            .cli("alarm ack")
+            .does("Notes who looks after an alarm"),
+        Endpoint::get::<Listing<RuleView>, _>("listAlarmRules", "/alarm-rules", READ, rules)
+            .query(&[QueryParameter { name: "lang", kind: "string", text: "en or zh" }])
+            .cli("alarm rule list")
+            .does("What there are alarms of"),
+        Endpoint::post::<RuleSetting, RuleView, _>(
+            "setAlarmRule",
+            "/alarm-rules/{name}:set",
+            CHANGE,
+            set_rule,
+        )
+        .cli("alarm rule set")
+        .does("Changes a rule; nothing named makes it as it was at first"),
+        Endpoint::get::<Listing<Silence>, _>("listSilences", "/silences", READ, silences)
+            .cli("alarm silence list")
+            .does("Alarms that nobody is told of now"),
+        Endpoint::post::<SilenceRequest, Silence, _>("addSilence", "/silences", OPERATE, silence)
+            .cli("alarm silence add")
+            .does("Tells nobody of some alarms for a while"),
+        Endpoint::post::<Empty, Empty, _>("endSilence", "/silences/{id}:end", OPERATE, end_silence)
+            .cli("alarm silence end")
+            .does("Ends a silence"),
+    ];
+    all.extend(receivers());
+    all
+}
+
+fn receivers() -> [Endpoint; 4] {
+    [
+        Endpoint::get::<Listing<Receiver>, _>("listReceivers", "/alarm-receivers", READ, told)
+            .cli("alarm receiver list")
+            .does("Who is told of alarms"),
+        Endpoint::post::<Receiver, Receiver, _>(
+            "setReceiver",
+            "/alarm-receivers",
+            CHANGE,
+            set_receiver,
+        )
+        .cli("alarm receiver set")
+        .does("Adds or changes who is told of alarms"),
+        Endpoint::post::<Empty, Empty, _>(
+            "removeReceiver",
+            "/alarm-receivers/{name}:remove",
+            CHANGE,
+            remove_receiver,
+        )
+        .cli("alarm receiver remove")
+        .does("Tells somebody of no alarm any more"),
+        Endpoint::post::<Empty, Empty, _>(
+            "testReceiver",
+            "/alarm-receivers/{name}:test",
+            CHANGE,
+            test_receiver,
+        )
+        .cli("alarm receiver test")
+        .does("Tells somebody of an alarm that is none"),
+    ]
+}
+
+async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let over_too = match call.query("state").unwrap_or("open") {
+        "open" => false,
+        "all" => true,
+        _ => return Err(OperationError::usage("state is open or all")),
+    };
+    Reply::of(&Listing::of("AlarmList", call.operations().alarms(over_too, language(&call)?)))
+}
+
+async fn ack(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let (request, id): (AckRequest, _) = (call.body()?, call.number("id")?);
+    Reply::of(&call.operations().acknowledge_alarm(id, &call.identity.user, request).await?)
+}
+
+async fn rules(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("AlarmRuleList", call.operations().alarm_rules(language(&call)?)))
+}
+
+async fn set_rule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: RuleSetting = call.body()?;
+    let rule = call.operations().set_alarm_rule(call.part("name")?, request).await?;
+    call.note_after(&rule);
+    Reply::of(&rule)
+}
+
+async fn silences(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("SilenceList", call.operations().silences()))
+}
+
+async fn silence(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: SilenceRequest = call.body()?;
+    let silence = call.operations().add_silence(&call.identity.user, request).await?;
+    call.note_target(&format!("silence {}", silence.id));
+    Reply::of(&silence)
+}
+
+async fn end_silence(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    call.operations().end_silence(call.number("id")?).await?;
+    Reply::of(&Empty {})
+}
+
+/// An address without its secrets: they stand in its query or fragment, or before its host, and at the end of the
+/// path of a robot of Feishu.
+fn shown(mut receiver: Receiver) -> Receiver {
+    if let Some(at) = receiver.url.find(['?', '#']) {
+        receiver.url.truncate(at + 1);
+        receiver.url.push_str("...");
+    }
+    if let Some((scheme, rest)) = receiver.url.split_once("://") {
+        let (place, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let place = match place.rsplit_once('@') {
+            Some((_, host)) => format!("...@{host}"),
+            None => place.to_owned(),
+        };
+        let path = match path.rsplit_once('/').filter(|_| receiver.form == Form::Feishu) {
+            Some((path, _)) => format!("{path}/..."),
+            None => path.to_owned(),
+        };
+        receiver.url = format!("{scheme}://{place}{path}");
+    }
+    receiver
+}
+
+async fn told(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let all = call.operations().receivers().into_iter().map(shown).collect();
+    Reply::of(&Listing::of("ReceiverList", all))
+}
+
+async fn set_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let receiver: Receiver = call.body()?;
+    call.note_target(&receiver.name);
+    call.operations().set_receiver(&receiver).await?;
+    Reply::of(&shown(receiver))
+}
+
+async fn remove_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    call.operations().remove_receiver(call.part("name")?).await?;
+    Reply::of(&Empty {})
+}
+
+async fn test_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    call.operations().test_receiver(call.part("name")?).await?;
+    Reply::of(&Empty {})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_of_addresses_are_not_shown() {
+        let shown =
+            |url: &str, form| shown(Receiver { url: url.into(), form, ..Receiver::default() }).url;
+        assert_eq!(shown("https://a/b@c?key=s3", Form::Wecom), "https://a/b@c?...");
+        assert_eq!(shown("https://a/b#secret=s3", Form::Dingtalk), "https://a/b#...");
+        assert_eq!(shown("smtps://u:s3@mail:465", Form::Json), "smtps://...@mail:465");
+        assert_eq!(shown("https://f.cn/hook/s3", Form::Feishu), "https://f.cn/hook/...");
+    }
+}

@@ -1,0 +1,88 @@
+//! Two people for a change: what waits, and what the second one says.
+
+use super::Empty;
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, Rule},
+};
+use shardline_admin::error::{OperationError, Problem};
+use shardline_model::access::Scope;
+use shardline_operations::{
+    approvals::{Approval, ApprovalPolicy, ApprovalState},
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change, Scope::Access]);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    vec![
+        Endpoint::get::<Listing<Approval>, _>("listApprovals", "/approvals", READ, list)
+            .cli("approval list")
+            .does("Changes that were asked for where two people are wanted, the newest first"),
+        Endpoint::post::<Empty, Approval, _>(
+            "approveChange",
+            "/approvals/{id}:approve",
+            CHANGE,
+            approve,
+        )
+        .cli("approval approve")
+        .does("Lets somebody else's change be done once")
+        .alone(),
+        Endpoint::post::<Empty, Approval, _>(
+            "refuseChange",
+            "/approvals/{id}:refuse",
+            CHANGE,
+            refuse,
+        )
+        .cli("approval refuse")
+        .does("Refuses somebody else's change")
+        .alone(),
+        Endpoint::get::<ApprovalPolicy, _>("getApprovalPolicy", "/approval-policy", READ, policy)
+            .cli("approval policy")
+            .does("Whether changes need two people"),
+        Endpoint::post::<ApprovalPolicy, ApprovalPolicy, _>(
+            "setApprovalPolicy",
+            "/approval-policy",
+            Rule::Any(&[Scope::Access]),
+            set_policy,
+        )
+        .cli("approval policy")
+        .does("Wants two people for changes, or does not any more"),
+    ]
+}
+
+async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("ApprovalList", call.operations().approvals()))
+}
+
+async fn answer(call: &Call, state: ApprovalState) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    let id = call.number("id")?;
+    let asked = call.operations().approval(id)?;
+    if !call.api.may(&call.identity, &asked.operation) {
+        let message = format!("{} may not do this, nor approve it", call.identity.user);
+        return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
+    }
+    call.note_target(&format!("approval {id}"));
+    Reply::of(&call.operations().answer_approval(id, &call.identity.user, state).await?)
+}
+
+async fn approve(call: Arc<Call>) -> Result<Reply, OperationError> {
+    answer(&call, ApprovalState::Approved).await
+}
+
+async fn refuse(call: Arc<Call>) -> Result<Reply, OperationError> {
+    answer(&call, ApprovalState::Refused).await
+}
+
+async fn policy(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().approval_policy())
+}
+
+async fn set_policy(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let policy = call.body()?;
+    Reply::of(&call.operations().set_approval_policy(policy, &call.identity.user).await?)
+}

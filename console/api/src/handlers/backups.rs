@@ -1,0 +1,205 @@
+//! Backups and restores.
+
+use super::Empty;
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, Rule},
+};
+use shardline_admin::error::{OperationError, Problem};
+use shardline_model::access::Scope;
+use shardline_operations::{
+    archives::{ArchiveSettings, ArchiveView},
+    backups::{BackupRequest, BackupView, VerifyRequest},
+    restores::{RestorePlan, RestoreRequest, RestoreView},
+    schedules::{Schedule, ScheduleView},
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    vec![
+        Endpoint::get::<Listing<BackupView>, _>("listBackups", "/backups", READ, list)
+            .cli("backup list")
+            .does("All backups, the newest first"),
+        Endpoint::post::<BackupRequest, BackupView, _>("createBackup", "/backups", CHANGE, create)
+            .cli("backup create")
+            .does("Begins a backup of one moment of all shards")
+            .makes_job(),
+        Endpoint::get::<BackupView, _>("getBackup", "/backups/{id}", READ, show)
+            .cli("backup show")
+            .does("One backup"),
+        Endpoint::post::<VerifyRequest, BackupView, _>(
+            "verifyBackup",
+            "/backups/{id}:verify",
+            OPERATE,
+            verify,
+        )
+        .cli("backup verify")
+        .does("Begins to check a backup's files, or to restore it into a cluster made for it")
+        .makes_job(),
+        Endpoint::post::<Empty, BackupView, _>(
+            "deleteBackup",
+            "/backups/{id}:delete",
+            CHANGE,
+            delete,
+        )
+        .cli("backup delete")
+        .does("Removes a backup with its files"),
+        Endpoint::get::<Listing<ScheduleView>, _>(
+            "listBackupSchedules",
+            "/backup-schedules",
+            READ,
+            schedules,
+        )
+        .cli("backup schedule list")
+        .does("Backups that are taken again and again, and when the next ones are"),
+        Endpoint::post::<Schedule, ScheduleView, _>(
+            "putBackupSchedule",
+            "/backup-schedules",
+            CHANGE,
+            put_schedule,
+        )
+        .cli("backup schedule set")
+        .does("Adds a schedule, or replaces the one of its name"),
+        Endpoint::post::<Empty, ScheduleView, _>(
+            "removeBackupSchedule",
+            "/backup-schedules/{name}:remove",
+            CHANGE,
+            remove_schedule,
+        )
+        .cli("backup schedule remove")
+        .does("Ends a schedule; its backups stay"),
+        Endpoint::get::<ArchiveView, _>("getBackupArchive", "/backup-archive", READ, archive)
+            .cli("backup archive show")
+            .does("The continuous archive: which moments can be brought back"),
+        Endpoint::post::<ArchiveSettings, ArchiveView, _>(
+            "setBackupArchive",
+            "/backup-archive",
+            CHANGE,
+            set_archive,
+        )
+        .cli("backup archive set")
+        .does("Begins a continuous archive of all shards' logs, or changes how it is kept"),
+        Endpoint::post::<Empty, ArchiveView, _>(
+            "endBackupArchive",
+            "/backup-archive:end",
+            CHANGE,
+            end_archive,
+        )
+        .cli("backup archive end")
+        .does("Ends the continuous archive; its files stay"),
+        Endpoint::post::<RestoreRequest, RestorePlan, _>(
+            "planRestore",
+            "/restores:plan",
+            OPERATE,
+            plan,
+        )
+        .cli("restore plan")
+        .does("What a restore would do; changes nothing")
+        .unnoted(),
+        Endpoint::post::<RestoreRequest, RestoreView, _>(
+            "startRestore",
+            "/restores",
+            CHANGE,
+            start,
+        )
+        .cli("restore start")
+        .does("Begins to restore a backup")
+        .makes_job(),
+        Endpoint::get::<Listing<RestoreView>, _>("listRestores", "/restores", READ, restores)
+            .cli("restore status")
+            .does("All restores, the newest first"),
+        Endpoint::get::<RestoreView, _>("getRestore", "/restores/{id}", READ, restore)
+            .cli("restore status")
+            .does("One restore"),
+    ]
+}
+
+async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("BackupList", call.operations().backups().await))
+}
+
+async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().backup(call.part("id")?).await?)
+}
+
+async fn create(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: BackupRequest = call.body()?;
+    let backup = call.operations().create_backup(request).await?;
+    call.note_target(&format!("backup {}", backup.id));
+    Reply::accepted(&backup)
+}
+
+async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: VerifyRequest = call.body()?;
+    Reply::accepted(&call.operations().verify_backup(call.part("id")?, request).await?)
+}
+
+async fn delete(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    let backup = call.operations().delete_backup(call.part("id")?).await?;
+    call.note_before(&backup);
+    Reply::of(&backup)
+}
+
+async fn schedules(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("BackupScheduleList", call.operations().schedules().await))
+}
+
+async fn put_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let schedule: Schedule = call.body()?;
+    call.note_target(&format!("backup schedule {}", schedule.name));
+    Reply::of(&call.operations().put_schedule(schedule).await?)
+}
+
+async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    let schedule = call.operations().drop_schedule(call.part("name")?).await?;
+    call.note_before(&schedule);
+    Reply::of(&schedule)
+}
+
+async fn archive(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().archive().await?)
+}
+
+async fn set_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let settings: ArchiveSettings = call.body()?;
+    Reply::of(&call.operations().set_archive(settings).await?)
+}
+
+async fn end_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    let archive = call.operations().end_archive().await?;
+    call.note_before(&archive);
+    Reply::of(&archive)
+}
+
+async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: RestoreRequest = call.body()?;
+    Reply::of(&call.operations().plan_restore(&request).await?)
+}
+
+async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: RestoreRequest = call.body()?;
+    if request.configuration && !call.may(Scope::Access) {
+        let message = "a configuration has users: that needs the scope access";
+        return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
+    }
+    let restore = call.operations().start_restore(request).await?;
+    call.note_target(&format!("restore {}", restore.id));
+    Reply::accepted(&restore)
+}
+
+async fn restores(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("RestoreList", call.operations().restores().await))
+}
+
+async fn restore(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().restore(call.part("id")?).await?)
+}

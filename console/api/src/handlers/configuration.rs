@@ -1,0 +1,93 @@
+//! The configuration as one file: exported, planned, applied, and its history.
+
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, Rule},
+};
+use schemars::Schema;
+use serde_json::Value;
+use shardline_admin::error::OperationError;
+use shardline_config::ClusterFile;
+use shardline_model::access::Scope;
+use shardline_operations::{
+    configuration::{
+        ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
+    },
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    vec![
+        Endpoint::get::<ConfigView, _>("getConfig", "/config", READ, show).cli("export").does(
+            "The configuration as a cluster.yaml, and what has changed since the last version",
+        ),
+        // A plan tells whether a password is the one of an account: it is for those who may change it.
+        Endpoint::post::<ConfigRequest, ConfigPlan, _>("planConfig", "/config:plan", CHANGE, plan)
+            .cli("plan")
+            .does("What would be done for a cluster.yaml or a version, and what it costs")
+            .unnoted(),
+        Endpoint::post::<ApplyRequest, ApplyView, _>("applyConfig", "/config:apply", CHANGE, apply)
+            .cli("apply")
+            .does("Applies a cluster.yaml, or goes back to a version")
+            .keyed(),
+        Endpoint::get::<Value, _>("getConfigSchema", "/config/schema", READ, schema)
+            .cli("config schema")
+            .does("The JSON Schema of cluster.yaml, for editors"),
+        Endpoint::get::<Listing<ConfigVersion>, _>(
+            "listConfigVersions",
+            "/config/history",
+            READ,
+            history,
+        )
+        .cli("config history")
+        .does("Versions of the configuration, the newest first"),
+        Endpoint::get::<ConfigVersion, _>(
+            "getConfigVersion",
+            "/config/history/{id}",
+            READ,
+            version,
+        )
+        .cli("config show")
+        .does("One version, with its text"),
+    ]
+}
+
+/// The JSON Schema of `cluster.yaml`.
+pub fn schema_of_file() -> Schema {
+    schemars::schema_for!(ClusterFile)
+}
+
+async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().config()?)
+}
+
+async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: ConfigRequest = call.body()?;
+    Reply::of(&call.operations().plan_config(&request).await?)
+}
+
+async fn apply(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: ApplyRequest = call.body()?;
+    let made = call.operations().apply_config(&request, &call.identity.user).await?;
+    if let Some(version) = made.version {
+        call.note_target(&format!("version {version}"));
+    }
+    Reply::of(&made)
+}
+
+async fn schema(_: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&schema_of_file())
+}
+
+async fn history(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("ConfigVersionList", call.operations().config_versions()))
+}
+
+async fn version(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().config_version(call.number("id")?)?)
+}

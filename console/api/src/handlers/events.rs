@@ -1,0 +1,149 @@
+//! What changes, as it changes: a stream of events for pages that show it live.
+
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, Rule},
+};
+use axum::response::{
+    IntoResponse,
+    sse::{Event, KeepAlive, Sse},
+};
+use futures_util::stream;
+use serde::Serialize;
+use shardline_admin::error::OperationError;
+use shardline_base::unix_s;
+use shardline_model::access::Scope;
+use shardline_operations::{Operations, cluster::PointView, live::Sight};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    convert::Infallible,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Between two looks.
+const LOOK_PAUSE: Duration = Duration::from_millis(500);
+/// The cluster is looked at this often.
+const CLUSTER_PAUSE: Duration = Duration::from_secs(10);
+/// Something is sent this often, so that dead connections are found.
+const ALIVE_PAUSE: Duration = Duration::from_secs(15);
+/// How long one stream goes on: the page comes again, and whoever may not any more does not.
+const LIFE: Duration = Duration::from_secs(600);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    vec![
+        Endpoint::get::<String, _>("streamEvents", "/events", Rule::Any(&[Scope::Read]), events)
+            .cli("cluster watch")
+            .does("Events as they happen: metrics, jobs, slow, cluster")
+            .streams(),
+    ]
+}
+
+/// What a stream has sent.
+struct Watch {
+    operations: Arc<Operations>,
+    sight: Sight,
+    began: Instant,
+    waiting: VecDeque<Event>,
+    point_unix_s: u64,
+    /// The newest slow statement of each proxy that was sent.
+    slow: BTreeMap<u32, u64>,
+    slow_since_ms: u64,
+    jobs: String,
+    cluster: Option<Instant>,
+    first: bool,
+    _place: OwnedSemaphorePermit,
+}
+
+async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let place = call.api.streams.clone().try_acquire_owned().map_err(|_| {
+        OperationError::unavailable("busy", "too many watch events at the same time")
+    })?;
+    let operations = call.operations();
+    operations.inside()?;
+    let watch = Watch {
+        operations,
+        sight: call.sight(),
+        began: Instant::now(),
+        waiting: VecDeque::new(),
+        point_unix_s: 0,
+        slow: BTreeMap::new(),
+        slow_since_ms: unix_s() * 1_000,
+        jobs: String::new(),
+        cluster: None,
+        first: true,
+        _place: place,
+    };
+    let (stop, live) = (call.api.settings.stop.clone(), KeepAlive::new().interval(ALIVE_PAUSE));
+    let events = stream::unfold(watch, move |mut watch| {
+        let stop = stop.clone();
+        async move {
+            let event = stop.or(watch.next()).await??;
+            Some((Ok::<_, Infallible>(event), watch))
+        }
+    });
+    Ok(Reply::Other(Sse::new(events).keep_alive(live).into_response()))
+}
+
+impl Watch {
+    /// The next event; None when the stream has gone on for long enough.
+    async fn next(&mut self) -> Option<Event> {
+        loop {
+            if let Some(event) = self.waiting.pop_front() {
+                return Some(event);
+            }
+            if self.began.elapsed() > LIFE {
+                return None;
+            }
+            if self.first {
+                self.first = false;
+                self.add("hello", &serde_json::json!({"version": env!("CARGO_PKG_VERSION")}));
+            } else {
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+            self.look().await;
+        }
+    }
+
+    async fn look(&mut self) {
+        let operations = self.operations.clone();
+        if let Ok(live) = operations.live_statements().await {
+            let newest = live.points.last().map_or(0, |point| point.unix_s);
+            // Whoever comes has the points before.
+            let after = if self.point_unix_s == 0 { newest - 1 } else { self.point_unix_s };
+            for point in live.points.iter().filter(|point| point.unix_s > after) {
+                self.add("metrics", &PointView::from(point));
+            }
+            self.point_unix_s = newest.max(after);
+            let since = self.slow_since_ms;
+            for one in live.slow.iter().filter(|one| one.unix_ms >= since) {
+                let view = operations.slow_view(one, self.sight);
+                let sent = self.slow.entry(view.proxy).or_default();
+                if *sent < view.number {
+                    *sent = view.number;
+                    self.add("slow", &view);
+                }
+            }
+        }
+        let jobs = operations.jobs().await;
+        let text = serde_json::to_string(&jobs).unwrap_or_default();
+        if text != self.jobs {
+            self.jobs = text;
+            self.add("jobs", &jobs);
+        }
+        if self.cluster.is_none_or(|seen| seen.elapsed() >= CLUSTER_PAUSE) {
+            self.cluster = Some(Instant::now());
+            let cluster = operations.cluster().await;
+            self.add("cluster", &cluster);
+        }
+    }
+
+    fn add(&mut self, name: &str, value: &impl Serialize) {
+        // What cannot be written as JSON is a mistake of ours and not sent.
+        if let Ok(event) = Event::default().event(name).json_data(value) {
+            self.waiting.push_back(event);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Inspections: made, read, compared.
+
+use super::Empty;
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, QueryParameter, Rule},
+};
+use shardline_admin::error::OperationError;
+use shardline_model::access::Scope;
+use shardline_monitor::inspection::{
+    Language, Report,
+    checks::{self, CheckView},
+    report::Difference,
+};
+use shardline_operations::{
+    inspection_schedule::{InspectionSchedule, InspectionScheduleView},
+    inspections::{InspectRequest, ReportDocument, ReportLine},
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
+
+const LANGUAGE: QueryParameter =
+    QueryParameter { name: "lang", kind: "string", text: "en or zh, for titles and impacts" };
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    const COMPARED: &[QueryParameter] = &[
+        QueryParameter { name: "from", kind: "string", text: "the older one; the one before" },
+        QueryParameter { name: "to", kind: "string", text: "the newer one; the latest" },
+        LANGUAGE,
+    ];
+    vec![
+        Endpoint::post::<InspectRequest, Report, _>("runInspection", "/inspections", OPERATE, run)
+            .query(&[LANGUAGE])
+            .cli("inspect run")
+            .does("Inspects the cluster, and keeps the report"),
+        Endpoint::get::<Listing<ReportLine>, _>("listInspections", "/inspections", READ, list)
+            .cli("inspect list")
+            .does("The reports that are kept, the newest first"),
+        Endpoint::get::<Difference, _>("diffInspections", "/inspections:diff", READ, compare)
+            .query(COMPARED)
+            .cli("inspect diff")
+            .does("What has changed between two reports"),
+        Endpoint::get::<Report, _>("getInspection", "/inspections/{id}", READ, show)
+            .query(&[LANGUAGE])
+            .cli("inspect show")
+            .does("One report; latest is the last one"),
+        Endpoint::get::<ReportDocument, _>(
+            "getInspectionDocument",
+            "/inspections/{id}/document",
+            READ,
+            document,
+        )
+        .query(&[LANGUAGE])
+        .cli("inspect show")
+        .does("The same as an HTML file that prints well"),
+        Endpoint::get::<Listing<CheckView>, _>("listChecks", "/checks", READ, all_checks)
+            .query(&[LANGUAGE])
+            .cli("inspect checks")
+            .does("All that an inspection looks for"),
+        Endpoint::get::<InspectionScheduleView, _>(
+            "getInspectionSchedule",
+            "/inspection-schedule",
+            READ,
+            schedule,
+        )
+        .cli("inspect schedule show")
+        .does("When the cluster inspects itself"),
+        Endpoint::post::<InspectionSchedule, InspectionScheduleView, _>(
+            "setInspectionSchedule",
+            "/inspection-schedule",
+            OPERATE,
+            set_schedule,
+        )
+        .cli("inspect schedule set")
+        .does("Lets the cluster inspect itself again and again"),
+        Endpoint::post::<Empty, InspectionScheduleView, _>(
+            "removeInspectionSchedule",
+            "/inspection-schedule:remove",
+            OPERATE,
+            remove_schedule,
+        )
+        .cli("inspect schedule remove")
+        .does("Ends that; the reports stay"),
+    ]
+}
+
+/// The language that is wanted.
+pub(super) fn language(call: &Call) -> Result<Language, OperationError> {
+    call.query("lang").map_or(Ok(Language::English), str::parse).map_err(OperationError::usage)
+}
+
+async fn run(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let (request, language): (InspectRequest, _) = (call.body()?, language(&call)?);
+    let report = call.operations().inspect(&request).await?;
+    call.note_target(&format!("inspection {}", report.id));
+    Reply::of(&report.told(language))
+}
+
+async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("InspectionList", call.operations().report_lines()))
+}
+
+async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().report(call.part("id")?)?.told(language(&call)?))
+}
+
+async fn document(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().report_document(call.part("id")?, language(&call)?)?)
+}
+
+async fn compare(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let compared = call.operations().compare_reports(call.query("from"), call.query("to"))?;
+    Reply::of(&compared.told(language(&call)?))
+}
+
+async fn all_checks(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("CheckList", checks::views(language(&call)?)))
+}
+
+async fn schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().inspection_schedule())
+}
+
+async fn set_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().set_inspection_schedule(call.body()?).await?)
+}
+
+async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let Empty {} = call.body()?;
+    Reply::of(&call.operations().remove_inspection_schedule().await?)
+}

@@ -1,0 +1,56 @@
+//! Every operation of the API, by what it is about.
+
+pub mod access;
+pub mod alarms;
+mod approvals;
+pub mod audit;
+mod backups;
+mod cluster;
+pub mod configuration;
+mod events;
+mod inspections;
+mod jobs;
+pub mod live;
+mod replicas;
+pub mod session;
+mod shards;
+mod zones;
+
+use crate::endpoint::Endpoint;
+
+/// All of them. Where two paths fit a request, the first one is taken.
+pub fn all() -> Vec<Endpoint> {
+    [
+        session::table(),
+        cluster::table(),
+        shards::table(),
+        replicas::table(),
+        zones::table(),
+        jobs::table(),
+        backups::table(),
+        live::table(),
+        events::table(),
+        inspections::table(),
+        alarms::table(),
+        access::table(),
+        approvals::table(),
+        audit::table(),
+        configuration::table(),
+    ]
+    .concat()
+}
+
+/// What has nothing to tell.
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    serde::Serialize,
+    serde::Deserialize,
+    schemars::JsonSchema,
+)]
+#[serde(default, deny_unknown_fields)]
+pub struct Empty {}

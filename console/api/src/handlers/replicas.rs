@@ -1,0 +1,103 @@
+//! Replicas of shards, switchovers, and the supervisor's policy and journal.
+
+use crate::{
+    call::{Call, Reply},
+    endpoint::{Endpoint, Rule},
+};
+use shardline_admin::error::OperationError;
+use shardline_failover::Switched;
+use shardline_model::access::Scope;
+use shardline_operations::{
+    ShardView,
+    replicas::{
+        AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+    },
+    view::Listing,
+};
+use std::sync::Arc;
+
+const READ: Rule = Rule::Any(&[Scope::Read]);
+const CHANGE: Rule = Rule::Any(&[Scope::Change]);
+
+/// The operations.
+pub(super) fn table() -> Vec<Endpoint> {
+    vec![
+        Endpoint::post::<SwitchoverRequest, Switched, _>(
+            "switchShardOver",
+            "/shards/{name}:switchover",
+            CHANGE,
+            switch_over,
+        )
+        .cli("shard switchover")
+        .does("Makes a replica of a shard its primary"),
+        Endpoint::post::<AddReplicaRequest, ShardView, _>(
+            "addReplica",
+            "/shards/{name}:add-replica",
+            CHANGE,
+            add,
+        )
+        .cli("shard add-replica")
+        .does("Adds a replica to a shard")
+        .keyed(),
+        Endpoint::post::<RemoveReplicaRequest, ShardView, _>(
+            "removeReplica",
+            "/shards/{name}:remove-replica",
+            CHANGE,
+            remove,
+        )
+        .cli("shard remove-replica")
+        .does("Takes a replica away from a shard"),
+        Endpoint::get::<Listing<NoteView>, _>("listNotes", "/supervisor/journal", READ, journal)
+            .cli("shard journal")
+            .does("What the supervisor saw, decided, did, or did not"),
+        Endpoint::get::<FailoverRequest, _>("getFailover", "/supervisor", READ, failover)
+            .cli("shard failover")
+            .does("What is done by itself when a primary is dead"),
+        Endpoint::post::<FailoverRequest, FailoverRequest, _>(
+            "setFailover",
+            "/supervisor:failover",
+            CHANGE,
+            set_failover,
+        )
+        .cli("shard failover")
+        .does("Sets what is done by itself when a primary is dead"),
+    ]
+}
+
+async fn noted_before(call: &Call) -> Result<String, OperationError> {
+    let name = call.part("name")?;
+    call.note_before(&call.operations().shard(name).await?);
+    Ok(name.to_owned())
+}
+
+async fn switch_over(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: SwitchoverRequest = call.body()?;
+    let name = noted_before(&call).await?;
+    Reply::of(&call.operations().switch_over(&name, &request).await?)
+}
+
+async fn add(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: AddReplicaRequest = call.body()?;
+    let name = noted_before(&call).await?;
+    Reply::of(&call.operations().add_replica(&name, &request).await?)
+}
+
+async fn remove(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: RemoveReplicaRequest = call.body()?;
+    let name = noted_before(&call).await?;
+    Reply::of(&call.operations().remove_replica(&name, &request).await?)
+}
+
+async fn journal(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&Listing::of("NoteList", call.operations().supervisor_notes(None)))
+}
+
+async fn failover(call: Arc<Call>) -> Result<Reply, OperationError> {
+    Reply::of(&call.operations().failover())
+}
+
+async fn set_failover(call: Arc<Call>) -> Result<Reply, OperationError> {
+    let request: FailoverRequest = call.body()?;
+    call.note_before(&call.operations().failover());
+    Reply::of(&call.operations().set_failover(&request).await?)
+}

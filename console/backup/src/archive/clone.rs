@@ -1,0 +1,158 @@
+//! The files of one of MySQL's servers: it clones itself into a folder, which goes into the archive as `tar`.
+
+use super::{
+    dump::{Source, Stood, compressed},
+    files::run,
+    place::Place,
+    record::{Base, Form},
+    tools::{LoginFile, Tool},
+};
+use shardline_admin::{error::OperationError, server::quoted};
+use shardline_local::{Account, Programs, account::LOOPBACK, template::running_as_root};
+use shardline_model::id::ShardId;
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Write},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+/// How long a server may take to bring its files to one moment.
+const RUN_MAX: Duration = Duration::from_secs(3_600);
+const PAUSE: Duration = Duration::from_millis(50);
+/// Whom the new server knows besides: those of the servers themselves.
+const SYSTEM: &str = "'root', 'mysql.sys', 'mysql.session', 'mysql.infoschema'";
+/// Tables with accounts and their rights.
+const RIGHTS: [&str; 8] = [
+    "user",
+    "global_grants",
+    "default_roles",
+    "db",
+    "tables_priv",
+    "columns_priv",
+    "procs_priv",
+    "proxies_priv",
+];
+/// A server that nobody reaches, that does nothing by itself and numbers no transaction.
+const ALONE: [&str; 8] = [
+    "--no-defaults",
+    "--skip-networking",
+    "--socket=alone.sock",
+    "--loose-mysqlx=OFF",
+    "--skip-log-bin",
+    "--skip-replica-start",
+    "--event-scheduler=OFF",
+    "--performance-schema=OFF",
+];
+
+/// A folder for its owner alone, with a server's own in it; gone with this value.
+struct Room(PathBuf);
+
+impl Room {
+    fn new(path: &Path) -> Result<Self, OperationError> {
+        // What one that was killed has left.
+        drop(fs::remove_dir_all(path));
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        made.and_then(|()| path.canonicalize()).map(Room).map_err(|error| disk(path, &error))
+    }
+
+    fn data(&self) -> PathBuf {
+        self.0.join("data")
+    }
+
+    /// Starts a server on the files, which runs these lines and ends. All that they have, as a set of transactions.
+    fn run(&self, mut server: Command, sql: &str) -> Result<String, OperationError> {
+        let (script, has) = (self.0.join("start.sql"), self.0.join("has"));
+        let told = quoted(&has.display().to_string());
+        let sql = format!("{sql}SELECT @@global.gtid_executed INTO DUMPFILE {told};\nSHUTDOWN;\n");
+        fs::write(&script, sql).map_err(|error| disk(&script, &error))?;
+        server.args(ALONE).env_remove("NOTIFY_SOCKET");
+        let paths = [
+            ("datadir", &self.data()),
+            ("init-file", &script),
+            ("tmpdir", &self.0),
+            ("secure-file-priv", &self.0),
+        ];
+        server.args(paths.map(|(option, path)| format!("--{option}={}", path.display())));
+        server.args(running_as_root().then_some("--user=root"));
+        let tool = Tool::MysqlServer;
+        let said = self.0.join("said");
+        let log = File::create(&said).map_err(|error| disk(&said, &error))?;
+        let mut server =
+            tool.start(server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
+        // After a line that fails it would go on as a server.
+        let deadline = Instant::now() + RUN_MAX;
+        let status = loop {
+            match server.try_wait().map_err(|error| tool.failed(&error.to_string()))? {
+                Some(status) => break status,
+                None if Instant::now() >= deadline => drop(server.kill()),
+                None => {}
+            }
+            std::thread::sleep(PAUSE);
+        };
+        tool.ended(status, &said)?;
+        // The next server of these files is another one.
+        let own = self.data().join("auto.cnf");
+        fs::remove_file(&own).map_err(|error| disk(&own, &error))?;
+        fs::read_to_string(&has).map_err(|error| disk(&has, &error))
+    }
+}
+
+impl Drop for Room {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+fn disk(path: &Path, error: &io::Error) -> OperationError {
+    OperationError::failed("disk", format!("{}: {error}", path.display()))
+}
+
+/// Copies a server of this machine and this user into the archive. It blocks its thread.
+pub(super) fn take(
+    place: &Place,
+    shard: ShardId,
+    began_ms: u64,
+    source: &Source<'_>,
+) -> Result<(Base, Stood), OperationError> {
+    let path = place.dump(shard, began_ms, Form::Files);
+    let (kit, room) = (source.kit, Room::new(&path.with_file_name("clone.room"))?);
+    let login = LoginFile::write(&path, source.address, source.account, kit.dialect)?;
+    let mut client = kit.command(Tool::Client)?;
+    client.arg(login.argument());
+    let sql =
+        format!("CLONE LOCAL DATA DIRECTORY = {};", quoted(&room.data().display().to_string()));
+    run(Tool::MysqlClient, client, &room.0.join("said"), |mut stdin| {
+        stdin.write_all(sql.as_bytes())
+    })?;
+    // Only a clone that has run knows what it has. It is nobody's replica.
+    let has = room.run(kit.command(Tool::Server)?, "RESET REPLICA ALL;\n")?;
+    let has = has.parse().map_err(|_| Tool::MysqlServer.failed("it does not say what it has"))?;
+    let packed = compressed(place, &path, began_ms, Form::Files, |out| {
+        let mut files = tar::Builder::new(out);
+        files.append_dir_all("data", room.data())?;
+        files.finish()
+    });
+    let (base, ()) = packed.inspect_err(|_| drop(fs::remove_file(&path)))?;
+    Ok((base, Stood::Had(has)))
+}
+
+/// As [`super::files::unpack`].
+pub(super) fn unpack(
+    copy: &Path,
+    data: &Path,
+    programs: &Programs,
+    account: &Account,
+) -> Result<(), OperationError> {
+    let room = Room::new(&data.with_extension("room"))?;
+    let files = File::open(copy).and_then(zstd::Decoder::new);
+    files
+        .and_then(|files| tar::Archive::new(files).unpack(&room.0))
+        .map_err(|error| disk(copy, &error))?;
+    let forget =
+        RIGHTS.map(|table| format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
+    room.run(Command::new(&programs.server), &(forget.concat() + &account.create_sql(&LOOPBACK)))?;
+    fs::rename(room.data(), data).map_err(|error| disk(data, &error))
+}

@@ -1,0 +1,301 @@
+//! A copy of an archive in a bucket, for when its machine is lost: its files in pieces, as they grow, encrypted if there
+//! are keys. What points to something comes after it, so that a copy that breaks off is whole up to a moment.
+
+use super::{keeper::Health, place::Place};
+use crate::logical::{
+    bucket::Bucket,
+    seal::{Identities, Recipients},
+    store::failed,
+};
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use shardline_base::Shutdown;
+use std::{
+    collections::BTreeMap,
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, Read, Seek, SeekFrom, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+/// Between two rounds.
+const PAUSE: Duration = Duration::from_secs(5);
+/// The most bytes of a piece.
+const PIECE_MAX: u64 = 8 << 20;
+/// A last piece with fewer is written anew with what has come behind it.
+const PIECE_MIN: u64 = 256 << 10;
+/// The largest piece that is read: encryption adds little.
+const READ_MAX: u64 = 2 * PIECE_MAX;
+/// Where the cluster's name stands, which is not encrypted.
+const ABOUT: [&str; 2] = ["about", "cluster"];
+
+/// From a byte of a file up to another one.
+type Piece = (u64, u64);
+/// Pieces by the file's name, in order.
+type Pieces = BTreeMap<String, Vec<Piece>>;
+
+/// Where copies go.
+pub struct Copies {
+    /// The bucket.
+    pub bucket: Bucket,
+    /// Whom they are encrypted for.
+    pub recipients: Recipients,
+}
+
+/// Names of files and their lengths: those with data, and those that point to them.
+fn files(place: &Place, records: bool) -> Vec<(String, u64)> {
+    fn walk(folder: &Path, before: &str, all: &mut Vec<(String, u64)>) {
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+            let Ok(about) = entry.metadata() else { continue };
+            let name = format!("{before}{}", entry.file_name().to_string_lossy());
+            match about.is_dir() {
+                true => walk(&entry.path(), &format!("{name}/"), all),
+                false => all.push((name, about.len())),
+            }
+        }
+    }
+    let mut all = Vec::new();
+    walk(place.root(), "", &mut all);
+    all.retain(|(name, _)| if records { is_record(name) } else { is_data(name) });
+    all
+}
+
+fn is_record(name: &str) -> bool {
+    name.ends_with(".json") || name.ends_with(".jsonl")
+}
+
+/// Dumps and files of logs. What else is there for a while is nobody's business: logins are among it.
+fn is_data(name: &str) -> bool {
+    let is_of_log = |folder: &str| folder.starts_with("log-");
+    match name.split('/').collect::<Vec<_>>()[..] {
+        [_shard, folder, _file] => is_of_log(folder),
+        [_shard, file] => file.ends_with(".zst"),
+        _ => false,
+    }
+}
+
+fn name(piece: Piece) -> String {
+    format!("{:015}-{:015}", piece.0, piece.1)
+}
+
+fn piece(name: &str) -> Option<Piece> {
+    let (start, end) = name.split_once('-')?;
+    Some((start.parse().ok()?, end.parse().ok()?))
+}
+
+/// The pieces that a bucket has, and those that longer ones with the same beginning have replaced.
+async fn listed(bucket: &Bucket) -> Result<(Pieces, Vec<(String, Piece)>), OperationError> {
+    let (mut all, mut replaced) = (Pieces::new(), Vec::new());
+    for found in bucket.names().await? {
+        if let Some((file, last)) = found.rsplit_once('/')
+            && let Some(piece) = piece(last)
+        {
+            all.entry(file.to_owned()).or_default().push(piece);
+        }
+    }
+    for (file, pieces) in &mut all {
+        pieces.sort_unstable_by_key(|(start, end)| (*start, u64::MAX - end));
+        pieces.dedup_by(|next, kept| {
+            let is_replaced = next.0 == kept.0;
+            if is_replaced {
+                replaced.push((file.clone(), *next));
+            }
+            is_replaced
+        });
+    }
+    Ok((all, replaced))
+}
+
+impl Copies {
+    /// Copies what there is, again and again, until it is told to stop.
+    pub async fn run(
+        self,
+        place: Place,
+        cluster: String,
+        health: Arc<Mutex<Health>>,
+        stop: Shutdown,
+    ) {
+        let mut known = None;
+        while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
+            let began = super::points::now_ms();
+            let copied = stop.or(self.round(&place, &cluster, &mut known)).await;
+            let Some(copied) = copied else { return };
+            let mut health = health.lock();
+            match copied {
+                Ok(()) => (health.copies, health.copied_ms) = (None, Some(began)),
+                Err(error) => {
+                    // What is there is looked up anew.
+                    known = None;
+                    health.copies = Some(error.message);
+                }
+            }
+        }
+    }
+
+    async fn round(
+        &self,
+        place: &Place,
+        cluster: &str,
+        known: &mut Option<Pieces>,
+    ) -> Result<(), OperationError> {
+        let known = match known {
+            Some(known) => known,
+            none => {
+                self.take(cluster).await?;
+                let (all, replaced) = listed(&self.bucket).await?;
+                for (file, piece) in replaced {
+                    self.bucket.delete(&file, &name(piece)).await?;
+                }
+                none.insert(all)
+            }
+        };
+        // What these point to is there by now, and is copied before them.
+        let records = files(place, true);
+        let data = files(place, false);
+        for (file, length) in data.iter().chain(&records) {
+            self.copy(place, file, *length, known.entry(file.clone()).or_default()).await?;
+        }
+        let is_there = |name: &String| data.iter().chain(&records).any(|(file, _)| file == name);
+        let mut gone: Vec<String> = known.keys().filter(|name| !is_there(name)).cloned().collect();
+        gone.sort_by_key(|name| !name.contains(".json"));
+        for file in gone {
+            for piece in known.remove(&file).unwrap_or_default() {
+                self.bucket.delete(&file, &name(piece)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a place with the archive of another cluster.
+    async fn take(&self, cluster: &str) -> Result<(), OperationError> {
+        let [folder, name] = ABOUT;
+        match self.bucket.read(folder, name, 1 << 10).await? {
+            None => self.bucket.write(folder, name, cluster.as_bytes().to_vec()).await,
+            Some(found) if found == cluster.as_bytes() => Ok(()),
+            Some(found) => {
+                let (place, found) = (self.bucket.url(), String::from_utf8_lossy(&found));
+                let message = format!("{place} has the archive of {found}: name another place");
+                Err(OperationError::precondition("occupied", message))
+            }
+        }
+    }
+
+    /// Copies a file up to a length.
+    async fn copy(
+        &self,
+        place: &Place,
+        file: &str,
+        length: u64,
+        pieces: &mut Vec<Piece>,
+    ) -> Result<(), OperationError> {
+        while pieces.last().map_or(0, |last| last.1) < length {
+            let last = pieces.last().copied().unwrap_or_default();
+            let short = (0 < last.1 && last.1 - last.0 < PIECE_MIN).then_some(last);
+            let start = short.map_or(last.1, |short| short.0);
+            let new = (start, length.min(start + PIECE_MAX));
+            let path = place.root().join(file);
+            let bytes = match self.read(&path, new) {
+                // It was old.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+                read => read.map_err(|error| failed("read", &path, &error))?,
+            };
+            self.bucket.write(file, &name(new), bytes).await?;
+            if let Some(short) = short {
+                self.bucket.delete(file, &name(short)).await?;
+                pieces.pop();
+            }
+            pieces.push(new);
+        }
+        Ok(())
+    }
+
+    fn read(&self, path: &Path, (start, end): Piece) -> io::Result<Vec<u8>> {
+        let mut file = File::open(path)?;
+        file.seek(SeekFrom::Start(start))?;
+        let mut out = self.recipients.seal(Vec::new())?;
+        let copied = io::copy(&mut file.take(end - start), &mut out)?;
+        match copied == end - start {
+            true => out.finish(),
+            false => Err(io::Error::other("it has become shorter")),
+        }
+    }
+}
+
+/// Brings a copy into a new folder. How many bytes that were.
+///
+/// # Errors
+/// There is none, something of it is missing, no key fits, or the disk's.
+pub async fn fetch(
+    bucket: &Bucket,
+    keys: &Identities,
+    folder: &Path,
+) -> Result<u64, OperationError> {
+    let (all, _) = listed(bucket).await?;
+    if all.is_empty() {
+        return Err(OperationError::not_found("archive in", bucket.url()));
+    }
+    let make = |path: &Path| {
+        let made = DirBuilder::new().mode(0o700).recursive(true).create(path);
+        made.map_err(|error| failed("create", path, &error))
+    };
+    make(folder)?;
+    let mut bytes = 0;
+    for (file, pieces) in all {
+        let path = folder.join(&file);
+        path.parent().map_or(Ok(()), make)?;
+        let open = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        let mut out = open.map_err(|error| failed("create", &path, &error))?;
+        let mut at = 0;
+        for piece in pieces {
+            let missing = || {
+                let message = format!("{}/{file} has no piece from byte {at} on", bucket.url());
+                OperationError::precondition("damaged", message)
+            };
+            if piece.0 != at {
+                return Err(missing());
+            }
+            let found = bucket.read(&file, &name(piece), READ_MAX).await?.ok_or_else(missing)?;
+            let written = match keys.is_empty() {
+                true => out.write_all(&found).map(|()| found.len() as u64),
+                false => keys.open(&found[..]).and_then(|mut found| io::copy(&mut found, &mut out)),
+            };
+            let written = written.map_err(|error| failed("write", &path, &error))?;
+            if written != piece.1 - piece.0 {
+                let message = format!("{}/{file} is damaged, or encrypted", bucket.url());
+                return Err(OperationError::precondition("damaged", message)
+                    .hint("name a file with its secret key: --identity"));
+            }
+            (at, bytes) = (piece.1, bytes + written);
+        }
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_called_by_their_places() {
+        assert_eq!(piece(&name((0, 12))), Some((0, 12)));
+        assert_eq!(piece("archive"), None);
+    }
+
+    #[test]
+    fn records_are_told_from_data() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = Place::at(folder.path()).expect("a place");
+        fs::create_dir_all(folder.path().join("shard-1/log-1")).expect("folder");
+        let (log, dump) = ("shard-1/log-1/binlog.1", "shard-1/dump-7.sql.zst");
+        let others = ["lock", "archive.json", "shard-1/dump-7.new", "shard-1/dump-7.sql.login"];
+        for name in others.into_iter().chain([log, dump]) {
+            fs::write(folder.path().join(name), "abc").expect("written");
+        }
+        assert_eq!(files(&place, true), [("archive.json".to_owned(), 3)]);
+        let mut data = files(&place, false);
+        data.sort();
+        assert_eq!(data, [(dump.to_owned(), 3), (log.to_owned(), 3)]);
+    }
+}

@@ -1,0 +1,251 @@
+//! Dumps one shard as its server has it: the tables of all kinds, and what proxies keep there.
+
+use super::{
+    place::Place,
+    record::{Base, Form},
+    tools::{Kit, LoginFile, Tool},
+};
+use crate::logical::part::digits;
+use sha2::{Digest, Sha256};
+use shardline_admin::{dialect::Dialect, error::OperationError};
+use shardline_binlog::gtid::executed::Reach;
+use shardline_model::{catalog::ServerAddress, id::ShardId};
+use shardline_mysql::account::Account;
+use std::{
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Read, Write},
+    path::Path,
+    process::Stdio,
+};
+
+/// zstd's level.
+const LEVEL: i32 = 3;
+/// The dump says within so many lines where its server's log was.
+const HEAD_LINES_MAX: usize = 200;
+/// How that line begins.
+const WHERE: &str = "-- CHANGE MASTER TO MASTER_LOG_FILE='";
+/// How the set of transactions begins that a dump of MySQL's has.
+const PURGED: &str = "SET @@GLOBAL.GTID_PURGED=";
+/// Those of the servers themselves: a new server has its own.
+const SYSTEM: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+
+/// What a dump has, and how.
+const STATEMENTS: [&str; 7] = [
+    "--single-transaction",
+    "--routines",
+    "--events",
+    "--triggers",
+    "--hex-blob",
+    "--max-allowed-packet=1G",
+    "--databases",
+];
+
+/// A file of a server's log and a position in it.
+pub type LogPlace = (String, u64);
+
+/// The databases that a dump has.
+pub fn is_dumped(database: &str) -> bool {
+    !SYSTEM.contains(&database)
+}
+
+/// Counts and hashes what is written through it.
+struct Hashed<W> {
+    inner: W,
+    hash: Sha256,
+    bytes: u64,
+}
+
+impl<W: Write> Write for Hashed<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.inner.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+/// Where a server's log was when it was copied.
+pub(super) enum Stood {
+    /// MariaDB's programs say a place in it.
+    At(LogPlace),
+    /// MySQL's say all that was in it.
+    Had(Reach),
+}
+
+/// A server that is to be copied.
+pub(super) struct Source<'a> {
+    pub(super) kit: &'a Kit,
+    pub(super) address: &'a ServerAddress,
+    pub(super) account: &'a Account,
+    /// What its statements are taken of; with its files come all.
+    pub(super) databases: &'a [String],
+}
+
+/// Copies a server into the archive and says where its log was then. It takes as long as reading all rows does, and
+/// blocks its thread.
+pub(super) fn dump(
+    place: &Place,
+    shard: ShardId,
+    began_ms: u64,
+    form: Form,
+    source: &Source<'_>,
+) -> Result<(Base, Stood), OperationError> {
+    if (form, source.kit.dialect) == (Form::Files, Dialect::Mysql) {
+        return super::clone::take(place, shard, began_ms, source);
+    }
+    let path = place.dump(shard, began_ms, form);
+    let (log, scratch) = (path.with_extension("log"), path.with_extension("room"));
+    let login = LoginFile::write(&path, source.address, source.account, source.kit.dialect)?;
+    let tool = if form == Form::Files { Tool::Files } else { Tool::Dump };
+    let (mut command, tool) = (source.kit.command(tool)?, source.kit.tool(tool));
+    command.arg(login.argument());
+    match form {
+        Form::Statements => {
+            command.args(match source.kit.dialect {
+                Dialect::Mariadb => ["--master-data=2"],
+                Dialect::Mysql => ["--set-gtid-purged=ON"],
+            });
+            command.args(STATEMENTS).args(source.databases)
+        }
+        Form::Files => command
+            .args(["--backup", "--stream=mbstream"])
+            .arg(format!("--target-dir={}", scratch.display())),
+    };
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = tool.start(command.stderr(place.create(&log)?))?;
+    let written = compressed(place, &path, began_ms, form, |out| {
+        let mut said =
+            child.stdout.take().ok_or_else(|| io::Error::other("a program has no output"))?;
+        Ok(match (form, source.kit.dialect) {
+            (Form::Statements, Dialect::Mariadb) => copy_from_head(said, out)?.map(Stood::At),
+            (Form::Statements, Dialect::Mysql) => copy_with_set(said, out)?.map(Stood::Had),
+            (Form::Files, _) => io::copy(&mut said, out).map(|_| None)?,
+        })
+    });
+    // One that is not read any more ends by itself.
+    drop(child.stdout.take());
+    let status = child.wait().map_err(|error| tool.failed(&error.to_string()))?;
+    let ended = tool.ended(status, &log);
+    let told = fs::read_to_string(&log).unwrap_or_default();
+    drop((fs::remove_file(&log), fs::remove_dir_all(&scratch)));
+    let dumped = ended.and(written).and_then(|(base, at)| {
+        let at = at.or_else(|| told.lines().rev().find_map(copied_place).map(Stood::At));
+        let at = at.ok_or_else(|| tool.failed("it does not say where the log was"))?;
+        Ok((base, at))
+    });
+    dumped.inspect_err(|_| drop(fs::remove_file(&path)))
+}
+
+/// Writes the file of a dump; its record, but for where it stands in the logs.
+pub(super) fn compressed<T>(
+    place: &Place,
+    path: &Path,
+    began_ms: u64,
+    form: Form,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<T>,
+) -> Result<(Base, T), OperationError> {
+    let disk = |error: io::Error| {
+        OperationError::failed("disk", format!("cannot write {}: {error}", path.display()))
+    };
+    let out = Hashed { inner: place.create(path)?, hash: Sha256::new(), bytes: 0 };
+    let mut encoder = zstd::Encoder::new(out, LEVEL).map_err(disk)?;
+    let written = write(&mut encoder).map_err(disk)?;
+    let Hashed { inner, hash, bytes } = encoder.finish().map_err(disk)?;
+    inner.sync_all().map_err(disk)?;
+    let (has, sha256) = (Reach::default(), digits(&hash.finalize()));
+    Ok((Base { began_ms, run: 0, form, has, bytes, sha256 }, written))
+}
+
+/// Copies a dump; where its server's log was, as it says at its head.
+pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option<LogPlace>> {
+    let (mut said, mut line, mut at) = (BufReader::with_capacity(1 << 20, said), Vec::new(), None);
+    for _ in 0..HEAD_LINES_MAX {
+        line.clear();
+        (&mut said).take(1 << 20).read_until(b'\n', &mut line)?;
+        out.write_all(&line)?;
+        at = std::str::from_utf8(&line).ok().and_then(log_place);
+        if at.is_some() || line.is_empty() {
+            break;
+        }
+    }
+    io::copy(&mut said, &mut out)?;
+    Ok(at)
+}
+
+/// Copies a dump of MySQL's; all that its server's log had, as it says at its head.
+fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<Reach>> {
+    let (mut said, mut line) = (BufReader::with_capacity(1 << 20, said), Vec::new());
+    let mut set = None::<String>;
+    for _ in 0..HEAD_LINES_MAX {
+        line.clear();
+        (&mut said).take(1 << 20).read_until(b'\n', &mut line)?;
+        out.write_all(&line)?;
+        let text = String::from_utf8_lossy(&line);
+        let begins = text.strip_prefix(PURGED).and_then(|rest| rest.rsplit_once(" '"));
+        match (&mut set, begins) {
+            (Some(set), _) => set.push_str(&text),
+            (none, Some((_, begins))) => *none = Some(begins.to_owned()),
+            (None, None) => {}
+        }
+        if line.is_empty() || set.as_ref().is_some_and(|set| set.trim_end().ends_with("';")) {
+            break;
+        }
+    }
+    io::copy(&mut said, &mut out)?;
+    Ok(set.and_then(|set| set.trim_end().strip_suffix("';")?.parse().ok()))
+}
+
+/// `-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;`
+fn log_place(line: &str) -> Option<LogPlace> {
+    let (file, rest) = line.strip_prefix(WHERE)?.split_once('\'')?;
+    let digits = rest.strip_prefix(", MASTER_LOG_POS=")?.trim_end().strip_suffix(';')?;
+    Some((file.to_owned(), digits.parse().ok()?))
+}
+
+/// `... binlog position: filename 'binlog.000001', position '920', GTID of the last change '0-7-4'`
+fn copied_place(line: &str) -> Option<LogPlace> {
+    let (file, rest) = line.split_once("binlog position: filename '")?.1.split_once('\'')?;
+    let digits = rest.strip_prefix(", position '")?.split_once('\'')?.0;
+    Some((file.to_owned(), digits.parse().ok()?))
+}
+
+/// Refuses a dump whose file is not what was written.
+pub(super) fn check(file: &mut File, base: &Base) -> Result<(), OperationError> {
+    let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
+    let read = io::copy(file, &mut hashed);
+    let sound = digits(&hashed.hash.finalize()) == base.sha256;
+    match read {
+        Ok(_) if sound => Ok(()),
+        Ok(_) => {
+            let message = format!("the dump {} is not what was written", base.began_ms);
+            Err(OperationError::precondition("damaged", message).hint("take an earlier moment"))
+        }
+        Err(error) => Err(OperationError::failed("disk", error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dump_says_where_the_log_was() {
+        let line = "-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;\n";
+        assert_eq!(log_place(line), Some(("binlog.000001".to_owned(), 16553)));
+        assert_eq!(log_place("-- CHANGE MASTER TO MASTER_USE_GTID=slave_pos;\n"), None);
+        let line = "[00] 2026-12-23 05:37:33 MySQL binlog position: filename 'binlog.000001', position '920', GTID \
+                    of the last change '0-7-4'";
+        assert_eq!(copied_place(line), Some(("binlog.000001".to_owned(), 920)));
+        let one = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+        let dump =
+            format!("--\nSET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ '{one}:1-5,\n{one}:7';\nUSE a;\n");
+        let mut copied = Vec::new();
+        let set = copy_with_set(dump.as_bytes(), &mut copied).expect("copied");
+        assert_eq!(set.map(|set| set.to_string()), Some(format!("{one}:1-5:7")));
+        assert_eq!(copied, dump.as_bytes());
+    }
+}

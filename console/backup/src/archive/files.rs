@@ -1,0 +1,92 @@
+//! Makes the data folder of a new server of the files of another one.
+
+use super::tools::Tool;
+use shardline_admin::{dialect::Dialect, error::OperationError};
+use shardline_local::{Account, Programs, account::LOOPBACK, template::running_as_root};
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::Path,
+    process::{Command, Stdio},
+};
+
+/// Whom the new server knows besides: those of the servers themselves.
+const SYSTEM: &str = "'root', 'mysql', 'mariadb.sys', 'PUBLIC'";
+/// Tables with accounts and their rights.
+const RIGHTS: [&str; 7] = [
+    "global_priv",
+    "db",
+    "tables_priv",
+    "columns_priv",
+    "procs_priv",
+    "proxies_priv",
+    "roles_mapping",
+];
+
+/// Unpacks a copy, brings it to one moment, and gives it the new cluster's account in place of all that were there. The
+/// folder has its name when it is whole.
+pub(super) fn unpack(
+    copy: &Path,
+    data: &Path,
+    programs: &Programs,
+    account: &Account,
+) -> Result<(), OperationError> {
+    if Dialect::of(&programs.version) == Dialect::Mysql {
+        return super::clone::unpack(copy, data, programs, account);
+    }
+    let (draft, said) = (data.with_extension("draft"), data.with_extension("said"));
+    let temporary = data.with_extension("room");
+    let disk = |error: io::Error| {
+        OperationError::failed("disk", format!("cannot write {}: {error}", data.display()))
+    };
+    fs::create_dir_all(&draft).and_then(|()| fs::create_dir_all(&temporary)).map_err(disk)?;
+
+    let mut unpacking = Tool::Unpack.command()?;
+    unpacking.args(["--extract", "--directory"]).arg(&draft);
+    run(Tool::Unpack, unpacking, &said, |mut stdin| {
+        io::copy(&mut zstd::Decoder::new(File::open(copy)?)?, &mut stdin).map(|_| ())
+    })?;
+    let mut preparing = Tool::Files.command()?;
+    preparing.args(["--no-defaults", "--prepare"]);
+    preparing.arg(format!("--target-dir={}", draft.display()));
+    run(Tool::Files, preparing, &said, |_| Ok(()))?;
+
+    // A server that reads statements and ends.
+    let mut server = Command::new(&programs.server);
+    server.args(["--no-defaults", "--bootstrap", "--skip-log-bin"]).env_remove("NOTIFY_SOCKET");
+    server.arg(format!("--datadir={}", draft.display()));
+    server.arg(format!("--tmpdir={}", temporary.display()));
+    if let Some(base) = programs.base_folder() {
+        server.arg(format!("--basedir={}", base.display()));
+    }
+    if running_as_root() {
+        server.arg("--user=root");
+    }
+    // It is nobody's replica.
+    let mut sql = "DELETE FROM mysql.gtid_slave_pos;\n".to_owned();
+    for table in RIGHTS {
+        sql.push_str(&format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
+    }
+    sql.push_str(&account.create_sql(&LOOPBACK));
+    run(Tool::Server, server, &said, |mut stdin| stdin.write_all(sql.as_bytes()))?;
+    drop((fs::remove_file(&said), fs::remove_dir_all(&temporary)));
+    fs::rename(&draft, data).map_err(disk)
+}
+
+/// Runs a program to its end, with what is written to it.
+pub(super) fn run(
+    tool: Tool,
+    mut command: Command,
+    said: &Path,
+    write: impl FnOnce(std::process::ChildStdin) -> io::Result<()>,
+) -> Result<(), OperationError> {
+    let broken = |error: io::Error| tool.failed(&error.to_string());
+    let log = File::create(said).map_err(broken)?;
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
+    let mut child = tool.start(&mut command)?;
+    let written = child.stdin.take().map_or(Ok(()), write);
+    let status = child.wait().map_err(broken)?;
+    // What the program said tells more than that it did not read on.
+    tool.ended(status, said)?;
+    written.map_err(broken)
+}

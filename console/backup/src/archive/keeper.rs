@@ -1,0 +1,245 @@
+//! Keeps an archive: follows the logs of all shards, notes points, dumps shards now and then, and removes what is old.
+
+use super::{
+    copies::Copies,
+    dump::{Source, Stood, dump, is_dumped},
+    follow::{Follower, position},
+    place::Place,
+    points::{Points, now_ms},
+    record::{Base, Form},
+    tools::Kit,
+};
+use crate::logical::crew::Crew;
+use parking_lot::Mutex;
+use shardline_admin::{error::OperationError, server::Server};
+use shardline_base::Shutdown;
+use shardline_binlog::gtid::executed::Reach;
+use shardline_meta_client::MetaClient;
+use shardline_model::{catalog::ServerAddress, id::ShardId};
+use shardline_mysql::account::Account;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Between two points.
+const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// A dump that has failed is tried again after so long.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// Between two looks for what is old.
+const CLEAN_PAUSE: Duration = Duration::from_secs(3_600);
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// How an archive is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Habits {
+    /// Hours from one dump of a shard to the next.
+    pub dump_every_h: u32,
+    /// Days that can be brought back.
+    pub keep_days: u32,
+    /// Whether the files of servers of this machine are copied, and not statements made of their rows.
+    pub files: bool,
+}
+
+/// How an archive does.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    /// What is in the way of moments.
+    pub trouble: Option<String>,
+    /// Why the last dump failed.
+    pub dumps: Option<String>,
+    /// Why the last round of copies did.
+    pub copies: Option<String>,
+    /// When the last one began that did not, in milliseconds since 1970.
+    pub copied_ms: Option<u64>,
+}
+
+/// Who keeps an archive.
+pub struct Keeper {
+    /// Where it is.
+    pub place: Place,
+    /// The catalog.
+    pub meta: Arc<MetaClient>,
+    /// Who logs in to the shards.
+    pub account: Account,
+    /// How it is kept.
+    pub habits: Habits,
+    /// How it does.
+    pub health: Arc<Mutex<Health>>,
+    /// Where it is copied to.
+    pub copies: Option<Copies>,
+}
+
+impl Keeper {
+    /// Keeps it until it is told to stop.
+    ///
+    /// # Errors
+    /// Somebody else does, or the folder cannot be used.
+    pub async fn run(self, stop: Shutdown) -> Result<(), OperationError> {
+        let cluster = self.meta.catalog().cluster.clone();
+        let lock = self.place.take(&cluster)?;
+        let crew = Crew::start("archive", 2)?;
+        let kept = crew.run(async move {
+            self.keep(&stop).await;
+            Ok(())
+        });
+        let kept = kept.await;
+        drop(lock);
+        kept
+    }
+
+    async fn keep(mut self, stop: &Shutdown) {
+        let cluster = self.meta.catalog().cluster.clone();
+        *self.health.lock() = Health::default();
+        let copies = self.copies.take().map(|copies| {
+            let (place, health) = (self.place.clone(), self.health.clone());
+            tokio::spawn(copies.run(place, cluster, health, stop.clone()))
+        });
+        let (mut followers, mut points) = (BTreeMap::new(), Points::default());
+        let (mut dumped, mut cleaned) = (BTreeSet::new(), None::<Instant>);
+        let dumps = tokio::spawn(self.dumps().run(stop.clone()));
+        while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
+            self.follow_all(&mut followers, stop);
+            let looked = match self.is_dumped(&mut dumped) {
+                true => points.look(&self.place, &self.meta, &self.account, &followers).await,
+                false => Ok(()),
+            };
+            let trouble = followers.values().find_map(|one| one.copied.lock().trouble.clone());
+            self.health.lock().trouble = trouble.or(looked.err().map(|error| error.message));
+            if cleaned.is_none_or(|cleaned| cleaned.elapsed() >= CLEAN_PAUSE) {
+                cleaned = Some(Instant::now());
+                let oldest = now_ms().saturating_sub(u64::from(self.habits.keep_days) * DAY_MS);
+                if let Err(error) = self.place.forget_before(oldest) {
+                    tracing::warn!(%error, "what is old in the archive is not removed");
+                }
+            }
+        }
+        dumps.abort();
+        copies.iter().for_each(tokio::task::JoinHandle::abort);
+    }
+
+    /// Whether each shard has a dump: before that no moment can be brought back.
+    fn is_dumped(&self, known: &mut BTreeSet<ShardId>) -> bool {
+        let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
+        shards.into_iter().all(|shard| {
+            let has_one = || self.place.bases(shard).is_ok_and(|bases| !bases.is_empty());
+            known.contains(&shard) || (has_one() && known.insert(shard))
+        })
+    }
+
+    /// Follows each shard that there is.
+    fn follow_all(&self, followers: &mut BTreeMap<ShardId, Arc<Follower>>, stop: &Shutdown) {
+        let catalog = self.meta.catalog();
+        followers.retain(|shard, _| catalog.shards.contains_key(shard));
+        for shard in catalog
+            .shards
+            .keys()
+            .filter(|shard| !followers.contains_key(shard))
+            .copied()
+            .collect::<Vec<_>>()
+        {
+            let follower = Arc::new(Follower {
+                place: self.place.clone(),
+                shard,
+                meta: self.meta.clone(),
+                account: self.account.clone(),
+                copied: Mutex::default(),
+            });
+            followers.insert(shard, follower.clone());
+            let stop = stop.clone();
+            tokio::spawn(async move { follower.run(&stop).await });
+        }
+    }
+
+    fn dumps(&self) -> Dumps {
+        Dumps {
+            place: self.place.clone(),
+            meta: self.meta.clone(),
+            account: self.account.clone(),
+            every_ms: u64::from(self.habits.dump_every_h) * HOUR_MS,
+            files: self.habits.files,
+            health: self.health.clone(),
+        }
+    }
+}
+
+/// Takes the dumps, one after the other.
+struct Dumps {
+    place: Place,
+    meta: Arc<MetaClient>,
+    account: Account,
+    every_ms: u64,
+    files: bool,
+    health: Arc<Mutex<Health>>,
+}
+
+impl Dumps {
+    async fn run(self, stop: Shutdown) {
+        while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
+            let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
+            for shard in shards {
+                let kept = self.keep_up(shard).await;
+                self.health.lock().dumps = kept.as_ref().err().map(|error| error.message.clone());
+                if let Err(error) = kept {
+                    tracing::warn!(%shard, %error, "a shard is not dumped into the archive");
+                    if stop.or(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Dumps a shard when that is due, and at once where no dump leads to its log.
+    async fn keep_up(&self, shard: ShardId) -> Result<(), OperationError> {
+        let (runs, bases) = (self.place.runs(shard)?, self.place.bases(shard)?);
+        let Some(run) = runs.last() else { return Ok(()) };
+        let leads = |base: &Base| {
+            let rest = runs.iter().filter(|run| run.number > base.run);
+            rest.clone().all(|run| run.joins)
+        };
+        let newest = bases.last().filter(|base| leads(base));
+        let began_ms = now_ms();
+        if newest.is_some_and(|base| began_ms.saturating_sub(base.began_ms) < self.every_ms) {
+            return Ok(());
+        }
+        let catalog = self.meta.catalog();
+        let Some(about) = catalog.shards.get(&shard).cloned() else { return Ok(()) };
+        drop(catalog);
+        // A replica has time for it, and the same numbers.
+        let servers = || about.replicas.iter().chain([&about.primary]);
+        let is_here = |address: &&ServerAddress| {
+            address.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
+        };
+        let here = servers().find(is_here).filter(|_| self.files);
+        let address = here.or(servers().next()).unwrap_or(&about.primary).clone();
+        let mut server = Server::connect(&about.name, &address, &self.account).await?;
+        let kit = Kit::of(&mut server).await?;
+        let form = if here.is_some() { Form::Files } else { Form::Statements };
+        let databases = server.texts("SHOW DATABASES").await?.into_iter().flatten();
+        let databases: Vec<String> = databases.filter(|name| is_dumped(name)).collect();
+        let (place, account) = (self.place.clone(), self.account.clone());
+        let dumped = tokio::task::spawn_blocking(move || {
+            let databases = &databases;
+            let source = Source { kit: &kit, address: &address, account: &account, databases };
+            dump(&place, shard, began_ms, form, &source)
+        });
+        let broken = |error| OperationError::failed("broken", format!("a dump ended: {error}"));
+        let (base, stood) = dumped.await.map_err(broken)??;
+        let has = match stood {
+            Stood::At((file, offset)) => {
+                Reach::Mariadb(position(&mut server, &file, offset).await?.unwrap_or_default())
+            }
+            Stood::Had(has) => has,
+        };
+        if !has.has(&run.start) {
+            let message = "a replica is behind the archive's log";
+            return Err(OperationError::precondition("behind", message));
+        }
+        tracing::info!(%shard, ?form, bytes = base.bytes, %has, "a shard is dumped into the archive");
+        self.place.add_base(shard, &Base { run: run.number, has, ..base })
+    }
+}

@@ -1,0 +1,207 @@
+//! Asks all shards at once how far they are, and notes it when the logs up to there are in the archive.
+
+use super::{
+    follow::Follower,
+    place::Place,
+    record::{Point, Reached},
+};
+use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
+use shardline_binlog::gtid::executed::Reach;
+use shardline_meta_client::MetaClient;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    id::{Epoch, ShardId},
+};
+use shardline_mysql::account::Account;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long the shards may take to say how far they are. What is written meanwhile belongs to neither side.
+const ASK_MAX: Duration = Duration::from_millis(500);
+/// Points that wait for their logs. Older ones are given up.
+const WAITING_MAX: usize = 600;
+/// Where nothing happens, a point is noted so seldom.
+const STILL_MS: u64 = 5_000;
+
+/// The points on their way into the archive.
+#[derive(Default)]
+pub(super) struct Points {
+    servers: BTreeMap<ShardId, (ServerAddress, Server, Dialect)>,
+    waiting: VecDeque<Point>,
+    last: Option<Point>,
+    /// Up to here everything is as the last point says.
+    seen_ms: u64,
+    kept: Option<KeptCatalog>,
+}
+
+/// The last catalog that is in the archive.
+struct KeptCatalog {
+    epoch: Epoch,
+    /// The last one that says the same.
+    same_until: Epoch,
+    essence: Catalog,
+}
+
+/// What a later cluster needs of a catalog to be what this one was.
+fn essence(catalog: &Catalog) -> Catalog {
+    Catalog {
+        epoch: Epoch::default(),
+        planned: Epoch::default(),
+        barrier: None,
+        table_locks: BTreeMap::new(),
+        access: Arc::default(),
+        records: Arc::default(),
+        supervision: Arc::default(),
+        under: None,
+        ..catalog.clone()
+    }
+}
+
+/// A server's number and position.
+async fn ask(
+    shard: Arc<Shard>,
+    known: Option<(ServerAddress, Server, Dialect)>,
+    account: &Account,
+) -> Result<(ShardId, (ServerAddress, Server, Dialect), u32, Reach), OperationError> {
+    let (mut server, dialect) = match known {
+        Some((address, server, dialect)) if address == shard.primary => (server, dialect),
+        _ => {
+            let mut server = Server::connect(&shard.name, &shard.primary, account).await?;
+            let dialect = Dialect::of_server(&mut server).await?;
+            (server, dialect)
+        }
+    };
+    let rows = server.texts(dialect.reached()).await?;
+    let answer = rows.first().and_then(|row| Some((row.first()?, row.get(1)?)));
+    let understood = answer.and_then(|(id, gtid)| Some((id.parse().ok()?, gtid.parse().ok()?)));
+    let (id, gtid) = understood.ok_or_else(|| {
+        OperationError::failed("position", format!("shard {} does not say where it is", shard.name))
+    })?;
+    Ok((shard.id, (shard.primary.clone(), server, dialect), id, gtid))
+}
+
+impl Points {
+    /// Looks once.
+    pub(super) async fn look(
+        &mut self,
+        place: &Place,
+        meta: &MetaClient,
+        account: &Account,
+        followers: &BTreeMap<ShardId, Arc<Follower>>,
+    ) -> Result<(), OperationError> {
+        let seen = self.seen(meta, account, followers).await;
+        // What was seen before may be ready all the same.
+        self.settle(place, followers)?;
+        let (point, catalog) = seen?;
+        point.map_or(Ok(()), |point| self.add(place, point, &catalog))
+    }
+
+    /// How far all shards are, and the catalog that held all the while; None while a log is not followed.
+    async fn seen(
+        &mut self,
+        meta: &MetaClient,
+        account: &Account,
+        followers: &BTreeMap<ShardId, Arc<Follower>>,
+    ) -> Result<(Option<Point>, Catalog), OperationError> {
+        let catalog = Catalog::clone(&meta.catalog());
+        let at_ms = now_ms();
+        let asked = catalog.shards.values().map(|shard| {
+            let known = self.servers.remove(&shard.id);
+            ask(shard.clone(), known, account)
+        });
+        let asked = tokio::time::timeout(ASK_MAX, futures_util::future::join_all(asked)).await;
+        let late = |_| OperationError::timed_out("shards", "the shards do not say where they are");
+        let (mut point, mut failed) = (Point { at_ms, ..Point::default() }, None);
+        for one in asked.map_err(late)? {
+            match one {
+                Ok((shard, server, id, gtid)) => {
+                    self.servers.insert(shard, server);
+                    let run = followers.get(&shard).and_then(|one| one.copied.lock().run.clone());
+                    if let Some(run) = run.filter(|run| run.server_id == id) {
+                        point.shards.insert(shard, Reached { run: run.number, gtid });
+                    }
+                }
+                Err(error) => failed = Some(error),
+            }
+        }
+        if let Some(error) = failed {
+            return Err(error);
+        }
+        // Rows that moved, or tables that changed, in between: the next look will do.
+        let after = meta.catalog();
+        let same = after.epoch == catalog.epoch || essence(&after) == essence(&catalog);
+        let whole = point.shards.len() == catalog.shards.len() && same;
+        Ok((Some(point).filter(|_| whole), catalog))
+    }
+
+    fn add(
+        &mut self,
+        place: &Place,
+        mut point: Point,
+        catalog: &Catalog,
+    ) -> Result<(), OperationError> {
+        let (now, same) = (catalog.epoch, |kept: &KeptCatalog| {
+            kept.same_until == catalog.epoch || kept.essence == essence(catalog)
+        });
+        let epoch = match &mut self.kept {
+            Some(kept) if same(kept) => {
+                kept.same_until = now;
+                kept.epoch
+            }
+            _ => {
+                place.add_catalog(catalog)?;
+                let essence = essence(catalog);
+                self.kept = Some(KeptCatalog { epoch: now, same_until: now, essence });
+                now
+            }
+        };
+        point.catalog = epoch.0;
+        let still = self.last.as_ref().is_some_and(|last| {
+            last.shards == point.shards
+                && last.catalog == point.catalog
+                && point.at_ms - last.at_ms.min(point.at_ms) < STILL_MS
+        });
+        if still && self.waiting.is_empty() {
+            self.seen_ms = point.at_ms;
+        } else {
+            if self.waiting.len() >= WAITING_MAX {
+                self.waiting.pop_front();
+            }
+            self.waiting.push_back(point);
+        }
+        Ok(())
+    }
+
+    /// Notes the points whose logs are there.
+    fn settle(
+        &mut self,
+        place: &Place,
+        followers: &BTreeMap<ShardId, Arc<Follower>>,
+    ) -> Result<(), OperationError> {
+        let is_there = |one: &Point| {
+            let mut all = one.shards.iter().map(|(shard, reached)| {
+                let copied = followers.get(shard)?.copied.lock().clone();
+                copied.has(reached.run, &reached.gtid)
+            });
+            all.try_fold(true, |all, one| Some(all & one?))
+        };
+        while let Some(ready) = self.waiting.front().and_then(is_there) {
+            // One whose server died with what nobody else has is none.
+            let Some(mut point) = self.waiting.pop_front().filter(|_| ready) else { continue };
+            point.seen_ms = self.seen_ms.min(point.at_ms);
+            place.add_points(std::slice::from_ref(&point))?;
+            self.seen_ms = point.at_ms;
+            self.last = Some(point);
+        }
+        Ok(())
+    }
+}
+
+/// Milliseconds since 1970.
+pub(super) fn now_ms() -> u64 {
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
+    now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
+}

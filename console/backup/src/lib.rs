@@ -1,0 +1,4 @@
+//! Backups: `logical` writes and restores consistent backups of all shards, and `archive` keeps
+//! binlogs and base copies for point-in-time recovery.
+pub mod archive;
+pub mod logical;

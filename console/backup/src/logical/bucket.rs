@@ -1,0 +1,303 @@
+//! Backups in object storage that speaks S3. Files are written and read as if they were here: threads of their own send
+//! and fetch pieces, so that whoever reads or writes rows has no more in memory than a few of them.
+
+use futures_util::TryStreamExt;
+use object_store::{
+    ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, path::Path as ObjectPath,
+};
+use shardline_admin::error::OperationError;
+use shardline_base::chain;
+use std::{
+    future::Future,
+    io::{self, Read, Write},
+    sync::{
+        Arc,
+        mpsc::{Receiver, SyncSender, sync_channel},
+    },
+};
+use tokio::runtime::Handle;
+
+/// How such a place begins.
+pub const SCHEME: &str = "s3://";
+/// A piece: storage wants them to be of 5 MiB at least, and no more than 10,000 of a file.
+const PIECE_BYTES: usize = 8 << 20;
+/// Pieces of a file that wait to be sent, or to be read.
+const PIECES_AHEAD: usize = 1;
+
+/// A place in a bucket.
+#[derive(Clone, Debug)]
+pub struct Bucket {
+    store: Arc<dyn ObjectStore>,
+    url: String,
+    prefix: String,
+    /// Connections live there.
+    runtime: Handle,
+}
+
+/// What a writer sends.
+enum Piece {
+    Bytes(Vec<u8>),
+    End,
+}
+
+/// A file that is being written.
+struct Upload {
+    full: Vec<u8>,
+    pieces: SyncSender<Piece>,
+    ended: Receiver<io::Result<()>>,
+}
+
+/// A file that is being read.
+struct Download {
+    piece: io::Cursor<bytes::Bytes>,
+    pieces: Receiver<io::Result<bytes::Bytes>>,
+}
+
+fn broken(action: &str, name: &str, why: &str) -> OperationError {
+    OperationError::unavailable("object_storage", format!("cannot {action} {name}: {why}")).hint(
+        "its place and keys come from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and \
+         AWS_SECRET_ACCESS_KEY of the process that is asked",
+    )
+}
+
+fn lost() -> io::Error {
+    io::Error::other("the connection to the object storage is gone")
+}
+
+impl Bucket {
+    /// The place `s3://BUCKET/PREFIX`; who may use it, and where the storage is, say the variables of this process.
+    pub fn at(url: &str) -> Result<Self, OperationError> {
+        let rest = url.strip_prefix(SCHEME).unwrap_or(url);
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let runtime = Handle::try_current()
+            .map_err(|error| OperationError::failed("threads", error.to_string()))?;
+        let built = AmazonS3Builder::from_env().with_bucket_name(bucket).build();
+        let store = built.map_err(|error| broken("use", url, &chain(&error)))?;
+        let prefix = prefix.trim_matches('/').to_owned();
+        Ok(Self {
+            store: Arc::new(store),
+            url: url.trim_end_matches('/').to_owned(),
+            prefix,
+            runtime,
+        })
+    }
+
+    /// As it was named.
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn path(&self, id: &str, name: &str) -> ObjectPath {
+        ObjectPath::from(format!("{}/{id}/{name}", self.prefix))
+    }
+
+    /// Asks the storage, whichever thread wants to know.
+    async fn ask<T: Send + 'static>(
+        &self,
+        action: &str,
+        name: &str,
+        asked: impl Future<Output = object_store::Result<T>> + Send + 'static,
+    ) -> Result<T, OperationError> {
+        let name = format!("{}/{name}", self.url);
+        match self.runtime.spawn(asked).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(error)) => Err(broken(action, &name, &chain(&error))),
+            Err(error) => Err(broken(action, &name, &error.to_string())),
+        }
+    }
+
+    /// All of a file of so many bytes at most; None where there is none.
+    pub async fn read(
+        &self,
+        id: &str,
+        name: &str,
+        bytes_max: u64,
+    ) -> Result<Option<Vec<u8>>, OperationError> {
+        let (store, path) = (self.store.clone(), self.path(id, name));
+        let asked = async move {
+            match store.get(&path).await {
+                Ok(found) if found.meta.size > bytes_max => Err(object_store::Error::Generic {
+                    store: "S3",
+                    source: format!("it has more than {bytes_max} bytes").into(),
+                }),
+                Ok(found) => Ok(Some(found.bytes().await?.to_vec())),
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        self.ask("read", &format!("{id}/{name}"), asked).await
+    }
+
+    /// Writes a small file.
+    pub async fn write(&self, id: &str, name: &str, bytes: Vec<u8>) -> Result<(), OperationError> {
+        let (store, path) = (self.store.clone(), self.path(id, name));
+        let asked = async move { store.put(&path, PutPayload::from(bytes)).await.map(|_| ()) };
+        self.ask("write", &format!("{id}/{name}"), asked).await
+    }
+
+    /// Names of all files, below the place.
+    pub async fn names(&self) -> Result<Vec<String>, OperationError> {
+        let (store, prefix) = (self.store.clone(), ObjectPath::from(self.prefix.as_str()));
+        let asked = async move {
+            let below = |path: ObjectPath| {
+                let parts: Option<Vec<String>> = path
+                    .prefix_match(&prefix)
+                    .map(|parts| parts.map(|part| part.as_ref().to_owned()).collect());
+                parts.unwrap_or_default().join("/")
+            };
+            let found = store.list(Some(&prefix)).map_ok(|object| object.location);
+            let found: Vec<ObjectPath> = found.try_collect().await?;
+            Ok(found.into_iter().map(below).collect())
+        };
+        self.ask("list", "", asked).await
+    }
+
+    /// Removes a file; it may be gone.
+    pub(crate) async fn delete(&self, id: &str, name: &str) -> Result<(), OperationError> {
+        let (store, path) = (self.store.clone(), self.path(id, name));
+        let asked = async move {
+            match store.delete(&path).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(()),
+                deleted => deleted,
+            }
+        };
+        self.ask("remove", &format!("{id}/{name}"), asked).await
+    }
+
+    /// Removes a backup, what makes it one first; true when there was something.
+    pub(super) async fn remove(&self, id: &str, first: &str) -> Result<bool, OperationError> {
+        let (store, folder) = (self.store.clone(), self.path(id, ""));
+        let first = self.path(id, first);
+        let asked = async move {
+            let mut all: Vec<ObjectPath> =
+                store.list(Some(&folder)).map_ok(|object| object.location).try_collect().await?;
+            all.sort_by_key(|path| *path != first);
+            for path in &all {
+                store.delete(path).await?;
+            }
+            Ok(!all.is_empty())
+        };
+        self.ask("remove", id, asked).await
+    }
+
+    /// The same for whoever cannot wait.
+    pub(super) fn remove_later(&self, id: &str, first: &str) {
+        let (bucket, id, first) = (self.clone(), id.to_owned(), first.to_owned());
+        self.runtime.spawn(async move {
+            if let Err(error) = bucket.remove(&id, &first).await {
+                tracing::warn!(id, %error, "a broken backup is left");
+            }
+        });
+    }
+
+    /// Begins a file.
+    pub(super) fn create(&self, id: &str, name: &str) -> impl super::store::Output + use<> {
+        let (pieces, waiting) = sync_channel(PIECES_AHEAD);
+        let (end, ended) = sync_channel(1);
+        let (store, path, runtime) =
+            (self.store.clone(), self.path(id, name), self.runtime.clone());
+        self.runtime.spawn_blocking(move || {
+            let sent = runtime.block_on(async { store.put_multipart(&path).await });
+            let sent = sent.and_then(|mut upload| {
+                loop {
+                    match waiting.recv() {
+                        Ok(Piece::Bytes(bytes)) => {
+                            runtime.block_on(upload.put_part(PutPayload::from(bytes)))?;
+                        }
+                        Ok(Piece::End) => break runtime.block_on(upload.complete()).map(|_| ()),
+                        // Whoever wrote has given up.
+                        Err(_) => break runtime.block_on(upload.abort()),
+                    }
+                }
+            });
+            // Nobody may wait for it any more.
+            let _ = end.send(sent.map_err(|error| io::Error::other(chain(&error))));
+        });
+        Upload { full: Vec::new(), pieces, ended }
+    }
+
+    /// Reads a file.
+    pub(super) fn open(&self, id: &str, name: &str) -> impl Read + Send + use<> {
+        let (piece, pieces) = sync_channel(PIECES_AHEAD);
+        let (store, path, runtime) =
+            (self.store.clone(), self.path(id, name), self.runtime.clone());
+        self.runtime.spawn_blocking(move || {
+            // Each piece is a request of its own: how long the reader takes is no matter to the storage.
+            let failed = |error: object_store::Error| io::Error::other(chain(&error));
+            let size = match runtime.block_on(async { store.head(&path).await }) {
+                Ok(found) => found.size,
+                Err(error) => return drop(piece.send(Err(failed(error)))),
+            };
+            let mut at = 0;
+            while at < size {
+                let until = size.min(at + PIECE_BYTES as u64);
+                let read = runtime.block_on(async {
+                    match (at, until) {
+                        // Not every storage calls the whole a part.
+                        (0, until) if until == size => store.get(&path).await?.bytes().await,
+                        (at, until) => store.get_range(&path, at..until).await,
+                    }
+                });
+                let ends = read.is_err();
+                if piece.send(read.map_err(failed)).is_err() || ends {
+                    return;
+                }
+                at = until;
+            }
+        });
+        Download { piece: io::Cursor::default(), pieces }
+    }
+}
+
+impl Upload {
+    fn send(&mut self, piece: Piece) -> io::Result<()> {
+        if self.pieces.send(piece).is_ok() {
+            return Ok(());
+        }
+        Err(self.ended.recv().ok().and_then(Result::err).unwrap_or_else(lost))
+    }
+}
+
+impl Write for Upload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.full.reserve(PIECE_BYTES.saturating_sub(self.full.len()).min(PIECE_BYTES));
+        let room = PIECE_BYTES - self.full.len();
+        let taken = &bytes[..bytes.len().min(room)];
+        self.full.extend_from_slice(taken);
+        if self.full.len() == PIECE_BYTES {
+            let full = std::mem::take(&mut self.full);
+            self.send(Piece::Bytes(full))?;
+        }
+        Ok(taken.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl super::store::Output for Upload {
+    fn keep(mut self: Box<Self>) -> io::Result<()> {
+        let last = std::mem::take(&mut self.full);
+        if !last.is_empty() {
+            self.send(Piece::Bytes(last))?;
+        }
+        self.send(Piece::End)?;
+        self.ended.recv().unwrap_or_else(|_| Err(lost()))
+    }
+}
+
+impl Read for Download {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let read = self.piece.read(buffer)?;
+            if read > 0 || buffer.is_empty() {
+                return Ok(read);
+            }
+            match self.pieces.recv() {
+                Ok(piece) => self.piece = io::Cursor::new(piece?),
+                Err(_) => return Ok(0),
+            }
+        }
+    }
+}

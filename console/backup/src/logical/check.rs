@@ -1,0 +1,57 @@
+//! Looks whether a backup is what was written: every byte of every file, and every row of every table.
+
+use super::{content::Content, crew::Crew, progress::Progress, store::Kept};
+use shardline_admin::error::OperationError;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+/// Findings that are told; one is enough to take another backup.
+pub const FINDINGS_MAX: usize = 100;
+
+/// Reads all files. What is wrong with them, at most [`FINDINGS_MAX`] of it.
+///
+/// # Errors
+/// There are no threads for it. A file that cannot be read is a finding.
+pub async fn check(
+    kept: &Arc<Kept>,
+    workers: usize,
+    progress: &Arc<Progress>,
+) -> Result<Vec<String>, OperationError> {
+    progress.begin("checks files", kept.manifest.rows());
+    let crew = Crew::start("backup-check", workers)?;
+    let next = Arc::new(AtomicUsize::new(0));
+    let all = (0..workers.max(1)).map(|_| {
+        let (kept, next, progress) = (kept.clone(), next.clone(), progress.clone());
+        async move { Ok(some(&kept, &next, &progress)) }
+    });
+    let mut findings = crew.all(all).await?.concat();
+    for table in &kept.manifest.tables {
+        let mut content = Content::default();
+        table.parts.iter().for_each(|part| content.join(part.content));
+        if content != table.content {
+            findings.push(format!("{}: files are missing in the manifest", table.full_name()));
+        }
+    }
+    if let Some(part) = &kept.manifest.configuration
+        && let Err(error) = kept.check(part)
+    {
+        findings.push(format!("{} (configuration): {error}", part.file));
+    }
+    findings.sort();
+    findings.truncate(FINDINGS_MAX);
+    Ok(findings)
+}
+
+/// One worker's files.
+fn some(kept: &Kept, next: &AtomicUsize, progress: &Progress) -> Vec<String> {
+    let mut findings = Vec::new();
+    while let Some((table, part)) = kept.manifest.parts().nth(next.fetch_add(1, Relaxed)) {
+        if let Err(error) = kept.check(part) {
+            findings.push(format!("{} ({}): {error}", part.file, table.full_name()));
+        }
+        progress.count(part.content.rows, part.text_bytes);
+    }
+    findings
+}

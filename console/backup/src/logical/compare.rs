@@ -1,0 +1,91 @@
+//! Reads the tables of a backup where they are by now, and says which hold something else.
+
+use super::{
+    content::Content,
+    crew::Crew,
+    progress::Progress,
+    restore::Target,
+    session::Session,
+    slice::{Reading, Slice},
+    store::Kept,
+};
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use std::{collections::VecDeque, sync::Arc};
+
+/// What the workers share.
+struct Comparison {
+    tables: Vec<Reading>,
+    slices: Mutex<VecDeque<(usize, Slice)>>,
+    found: Mutex<Vec<Content>>,
+    progress: Arc<Progress>,
+}
+
+/// The tables whose rows are not those of the backup, each with how many there are.
+///
+/// # Errors
+/// A table is not there, or the cluster fails.
+pub async fn compare(
+    kept: &Arc<Kept>,
+    target: &Target,
+    workers: usize,
+    progress: &Arc<Progress>,
+) -> Result<Vec<String>, OperationError> {
+    progress.begin("compares rows", kept.manifest.rows());
+    let crew = Crew::start("backup-compare", workers)?;
+    let catalog = shardline_model::catalog::Catalog::clone(&target.meta.catalog());
+    let readings = kept.manifest.tables.iter().map(|entry| {
+        let table = catalog.table(&entry.database, &entry.name);
+        let missing = || OperationError::not_found("table", entry.full_name());
+        table.map(|table| Reading::of(table)).ok_or_else(missing)
+    });
+    let tables: Vec<Reading> = readings.collect::<Result<_, _>>()?;
+    let (login, manifest) = (target.login.clone(), kept.clone());
+    let planned = crew.run(async move {
+        let mut session = Session::open(&login).await?;
+        let mut slices = VecDeque::new();
+        for (place, (entry, reading)) in manifest.manifest.tables.iter().zip(&tables).enumerate() {
+            let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
+            let cut = reading.slices(&mut session, bytes).await?;
+            slices.extend(cut.into_iter().map(|slice| (place, slice)));
+        }
+        session.close().await;
+        Ok((tables, slices))
+    });
+    let (tables, slices) = planned.await?;
+    let comparison = Arc::new(Comparison {
+        found: Mutex::new(vec![Content::default(); tables.len()]),
+        tables,
+        slices: Mutex::new(slices),
+        progress: progress.clone(),
+    });
+    let all = (0..workers.max(1)).map(|_| comparison.clone().run(target.login.clone()));
+    crew.all(all).await?;
+    let found = comparison.found.lock();
+    let differs = kept.manifest.tables.iter().zip(found.iter());
+    let differs = differs.filter(|(entry, found)| entry.content != **found);
+    Ok(differs
+        .map(|(entry, found)| {
+            let (rows, had) = (found.rows, entry.content.rows);
+            format!(
+                "{}: {rows} rows, {had} in the backup; their content differs",
+                entry.full_name()
+            )
+        })
+        .collect())
+}
+
+impl Comparison {
+    async fn run(self: Arc<Self>, login: super::session::Login) -> Result<(), OperationError> {
+        let mut session = Session::open(&login).await?;
+        loop {
+            let next = self.slices.lock().pop_front();
+            let Some((table, slice)) = next else { break };
+            let content = self.tables[table].content(&mut session, slice).await?;
+            self.progress.count(content.rows, 0);
+            self.found.lock()[table].join(content);
+        }
+        session.close().await;
+        Ok(())
+    }
+}

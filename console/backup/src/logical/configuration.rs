@@ -1,0 +1,193 @@
+//! What a backup has of the cluster besides data: clients' accounts and the console's users with their hashes, rules for
+//! new tables, and how alarms, schedules and approvals are set. It is a file like those with rows.
+
+use super::{
+    manifest::PartEntry,
+    part::PartWriter,
+    store::{Draft, Kept},
+};
+use serde::{Deserialize, Serialize};
+use shardline_admin::{
+    error::OperationError,
+    records::{APPROVAL_POLICY, INSPECTION_SCHEDULE, RECEIVERS, RULE_SETTINGS, SCHEDULES},
+};
+use shardline_meta_client::{MetaClient, ProposeError};
+use shardline_model::{
+    access::ConsoleUser,
+    catalog::{Catalog, TableRule, User},
+    change::Change,
+};
+use std::io;
+
+/// Kinds of records that say how something is to be done, and not what was.
+const SETTINGS: [&str; 5] =
+    [RULE_SETTINGS, RECEIVERS, SCHEDULES, INSPECTION_SCHEDULE, APPROVAL_POLICY];
+const HEAD: &str = "INSERT INTO configuration (item) VALUES";
+
+/// One thing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the variants are named after what they hold")]
+pub enum Item {
+    Account(User),
+    ConsoleUser(ConsoleUser),
+    Rules(Vec<TableRule>),
+    Setting { kind: String, name: String, text: String },
+}
+
+/// All of a cluster.
+pub(super) fn items(catalog: &Catalog) -> Vec<Item> {
+    let accounts = catalog.users.values().map(|user| Item::Account(User::clone(user)));
+    let people = catalog.access.users.values();
+    let people = people.map(|user| Item::ConsoleUser(ConsoleUser::clone(user)));
+    let records = catalog.records.iter().filter(|(kind, _)| SETTINGS.contains(&kind.as_str()));
+    let settings = records.flat_map(|(kind, records)| {
+        records.iter().map(|(name, record)| Item::Setting {
+            kind: kind.clone(),
+            name: name.clone(),
+            text: record.text.to_string(),
+        })
+    });
+    let rules = (!catalog.rules.is_empty()).then(|| Item::Rules(catalog.rules.clone()));
+    accounts.chain(people).chain(rules).chain(settings).collect()
+}
+
+/// Writes the file of a backup.
+///
+/// # Errors
+/// The disk's.
+pub(super) fn write(draft: &Draft, items: &[Item]) -> Result<PartEntry, OperationError> {
+    let sealed = if draft.recipients.is_empty() { "" } else { ".age" };
+    let name = format!("configuration.sql.zst{sealed}");
+    let file = draft.create(&name)?;
+    let written = || {
+        let mut part = PartWriter::new(name, file, &draft.recipients, HEAD.to_owned())?;
+        for item in items {
+            part.push(&row(item)?)?;
+        }
+        part.finish()
+    };
+    written().map_err(|error| {
+        OperationError::failed("disk", format!("cannot write the configuration: {error}"))
+    })
+}
+
+/// As a binary literal: nothing in it ends a line or a text.
+fn row(item: &Item) -> io::Result<Vec<u8>> {
+    let text = serde_json::to_vec(item)?;
+    Ok(format!("(x'{}')", super::part::digits(&text)).into_bytes())
+}
+
+fn item(row: &[u8]) -> io::Result<Item> {
+    let digits = row.strip_prefix(b"(x'").and_then(|row| row.strip_suffix(b"')"));
+    let digits = digits.ok_or_else(|| io::Error::other("a row of another form"))?;
+    let byte = |pair: &[u8]| {
+        let pair = std::str::from_utf8(pair).ok()?;
+        u8::from_str_radix(pair, 16).ok()
+    };
+    let text: Option<Vec<u8>> = digits.chunks(2).map(byte).collect();
+    Ok(serde_json::from_slice(&text.unwrap_or_default())?)
+}
+
+/// Everything that a backup has.
+///
+/// # Errors
+/// The disk's, or no key fits.
+fn read(kept: &Kept, part: &PartEntry) -> io::Result<Vec<Item>> {
+    let (mut reader, mut items) = (kept.read(part)?, Vec::new());
+    while let Some(row) = reader.next_row()? {
+        items.push(item(row)?);
+    }
+    reader.finish(part)?;
+    Ok(items)
+}
+
+/// A backup is without one.
+pub fn no_configuration(kept: &Kept) -> OperationError {
+    let message = format!("backup {} has no configuration", kept.manifest.id);
+    OperationError::precondition("no_configuration", message)
+        .hint("one of some databases has none, nor has one that came out of an archive")
+}
+
+/// Brings what is not there into a cluster. What was there stays as it is: that is told.
+///
+/// # Errors
+/// The backup has none, or the metadata service does not take it.
+pub async fn bring(kept: &Kept, meta: &MetaClient) -> Result<Vec<String>, OperationError> {
+    let part = kept.manifest.configuration.as_ref().ok_or_else(|| no_configuration(kept))?;
+    let items = read(kept, part).map_err(|error| {
+        OperationError::failed("configuration", format!("cannot read {}: {error}", part.file))
+    })?;
+    let mut there = Vec::new();
+    for item in items {
+        let Some(change) = missing(item, &meta.catalog(), &mut there) else { continue };
+        match meta.propose(change).await {
+            // Somebody else was faster.
+            Ok(_) | Err(ProposeError::Rejected(_)) => {}
+            Err(error) => {
+                let reason = shardline_base::chain(&error);
+                return Err(OperationError::unavailable("metadata", reason));
+            }
+        }
+    }
+    let note = |names: &Vec<String>| format!("left as they were: {}", names.join(", "));
+    Ok(if there.is_empty() { Vec::new() } else { vec![note(&there)] })
+}
+
+/// What makes something that a cluster does not have; else its name is noted.
+fn missing(item: Item, catalog: &Catalog, there: &mut Vec<String>) -> Option<Change> {
+    let (is_there, name, change) = match item {
+        Item::Account(user) => {
+            let name = format!("account {}", user.name);
+            (catalog.users.contains_key(&user.name), name, Change::PutUser(user))
+        }
+        Item::ConsoleUser(user) => {
+            let name = format!("user {}", user.name);
+            let is_there = catalog.access.users.contains_key(&user.name);
+            (is_there, name, Change::PutConsoleUser(user))
+        }
+        Item::Rules(rules) => {
+            (!catalog.rules.is_empty(), "rules for tables".to_owned(), Change::SetRules(rules))
+        }
+        Item::Setting { kind, name, text } => {
+            let records = catalog.records.get(&kind);
+            let is_there = records.is_some_and(|records| records.contains_key(&name));
+            let called = format!("{kind} {name}");
+            (is_there, called, Change::PutRecord { kind, name, from: None, text })
+        }
+    };
+    if is_there {
+        there.push(name);
+        return None;
+    }
+    Some(change)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_come_back_from_their_rows() {
+        let user = User { name: "it's\n(me)".into(), ..User::default() };
+        let setting =
+            Item::Setting { kind: "alarm-rule".into(), name: "disk".into(), text: "{}".into() };
+        for one in [Item::Account(user), setting] {
+            let row = row(&one).expect("a row");
+            assert!(!row.contains(&b'\n'));
+            assert_eq!(item(&row).expect("an item"), one);
+        }
+        assert!(item(b"(1)").is_err() && item(b"(x'zz')").is_err());
+    }
+
+    #[test]
+    fn what_is_there_stays() {
+        let user = User { name: "app".into(), ..User::default() };
+        let mut catalog = Catalog::default();
+        let mut there = Vec::new();
+        let change = missing(Item::Account(user.clone()), &catalog, &mut there);
+        assert_eq!(change, Some(Change::PutUser(user.clone())));
+        catalog.users.insert("app".into(), user.clone().into());
+        assert_eq!(missing(Item::Account(user), &catalog, &mut there), None);
+        assert_eq!(there, ["account app"]);
+    }
+}

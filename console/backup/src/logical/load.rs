@@ -1,0 +1,110 @@
+//! Writes the rows of a backup through a proxy: several sessions, a file each at a time.
+
+use super::{
+    crew::given_up, manifest::PartEntry, progress::Progress, session::Session, spread::Spread,
+    store::Kept,
+};
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use shardline_model::id::ShardId;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+/// Bytes of a statement; it ends with the row that reaches them.
+const STATEMENT_BYTES: usize = 256 << 10;
+
+/// A table that gets its rows.
+pub(super) struct Loading {
+    /// The start of each statement.
+    pub(super) insert: String,
+    /// Where its rows go; None when all go to the same servers.
+    pub(super) spread: Option<Spread>,
+}
+
+/// What the workers share.
+pub(super) struct Load {
+    /// The backup.
+    pub(super) kept: Arc<Kept>,
+    /// Its tables, in its order.
+    pub(super) tables: Vec<Loading>,
+    /// Files that are left, with the places of their tables.
+    pub(super) parts: Mutex<VecDeque<(usize, PartEntry)>>,
+    /// How far it is.
+    pub(super) progress: Arc<Progress>,
+}
+
+/// A statement that grows.
+#[derive(Default)]
+struct Batch {
+    sql: Vec<u8>,
+    rows: u64,
+}
+
+impl Load {
+    /// Writes files until there are no more.
+    pub(super) async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
+        let written = self.write(&mut session).await;
+        if written.is_err() {
+            self.progress.give_up();
+        }
+        session.close().await;
+        written
+    }
+
+    async fn write(&self, session: &mut Session) -> Result<(), OperationError> {
+        while !self.progress.is_given_up() {
+            let next = self.parts.lock().pop_front();
+            let Some((table, part)) = next else { break };
+            self.part(session, &self.tables[table], &part).await?;
+        }
+        Ok(())
+    }
+
+    async fn part(
+        &self,
+        session: &mut Session,
+        table: &Loading,
+        part: &PartEntry,
+    ) -> Result<(), OperationError> {
+        let damaged = |error: std::io::Error| {
+            OperationError::precondition("damaged", format!("{}: {error}", part.file))
+        };
+        let mut reader = self.kept.read(part).map_err(damaged)?;
+        let mut batches: BTreeMap<Option<ShardId>, Batch> = BTreeMap::new();
+        while let Some(row) = reader.next_row().map_err(damaged)? {
+            let owner = table.spread.as_ref().and_then(|spread| spread.owner(row));
+            let batch = batches.entry(owner).or_default();
+            if batch.rows == 0 {
+                batch.sql.extend_from_slice(table.insert.as_bytes());
+            } else {
+                batch.sql.push(b',');
+            }
+            batch.sql.extend_from_slice(row);
+            batch.rows += 1;
+            // Rows whose owner is not known may belong to several shards.
+            let alone = table.spread.is_some() && owner.is_none();
+            if alone || batch.sql.len() >= STATEMENT_BYTES {
+                let full = std::mem::take(batch);
+                self.insert(session, full).await?;
+            }
+        }
+        for batch in batches.into_values().filter(|batch| batch.rows > 0) {
+            self.insert(session, batch).await?;
+        }
+        reader.finish(part).map_err(damaged)
+    }
+
+    async fn insert(&self, session: &mut Session, batch: Batch) -> Result<(), OperationError> {
+        if self.progress.is_given_up() {
+            return Err(given_up());
+        }
+        let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
+        let sql = String::from_utf8(batch.sql)
+            .map_err(|_| OperationError::precondition("damaged", "a row is not UTF-8"))?;
+        session.insist(&sql).await?;
+        self.progress.count(rows, bytes);
+        Ok(())
+    }
+}

@@ -1,0 +1,254 @@
+//! Restores a backup into a cluster of its own that is started for it on this machine, compares every row and takes
+//! the cluster away again: the proof that it can be restored, and how long that takes.
+
+use super::{
+    compare::compare,
+    progress::Progress,
+    restore::{Target, restore},
+    session::Login,
+    store::Kept,
+};
+use rustix::process::{Pid, Signal, kill_process};
+use shardline_admin::{error::OperationError, exit::Failure, secret::random};
+use shardline_base::{Shutdown, chain};
+use shardline_local::{
+    account::write_secret,
+    child::{ChildCommand, Spawner},
+    directory::{Folder, RunState},
+};
+use shardline_meta_client::{ClientConfig, MetaClient};
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    process::Stdio,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::process::Child;
+
+/// How long the cluster may take to be ready, and to stop.
+const READY_MAX: Duration = Duration::from_secs(180);
+const STOP_MAX: Duration = Duration::from_secs(60);
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// How often it is started: its ports were free, until another cluster that starts again took back its own.
+const STARTS_MAX: usize = 3;
+/// The one account of such a cluster.
+const USER: &str = "sandbox";
+/// Variables that would tell the new cluster what the one of this process is told.
+const OURS: &str = "SHARDLINE_";
+/// What is kept of them: where the servers' programs are.
+const KEPT: [&str; 2] = ["SHARDLINE_MARIADBD", "SHARDLINE_SEARCH_PATH"];
+
+/// What came of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proof {
+    /// From nothing to a cluster with all rows.
+    pub recovery: Duration,
+    /// Tables whose rows are not those of the backup.
+    pub findings: Vec<String>,
+}
+
+/// A cluster that is gone with this value, or with this process. Only who has this value can log in.
+pub struct Sandbox {
+    dir: PathBuf,
+    child: Child,
+    run: RunState,
+    password: String,
+    /// Its thread starts the process, which ends with it.
+    _spawner: Spawner,
+}
+
+fn failed(failure: Failure) -> OperationError {
+    OperationError::failed("sandbox", failure.message)
+}
+
+/// Restores into a new cluster with so many shards, beside the backup.
+///
+/// # Errors
+/// The cluster does not start, or the restore fails.
+pub async fn prove(
+    kept: &Arc<Kept>,
+    shards: u32,
+    server: Option<&Path>,
+    workers: usize,
+    progress: &Arc<Progress>,
+) -> Result<Proof, OperationError> {
+    progress.begin("starts a cluster to restore into", 0);
+    let begun = Instant::now();
+    let dir = kept.room().join(format!(".{}.sandbox", kept.manifest.id));
+    let wanted = ["--shards".into(), shards.to_string().into()];
+    let sandbox = Sandbox::start(&dir, &wanted, server, READY_MAX).await?;
+    let meta = sandbox.meta().await?;
+    let target = Target { login: sandbox.login(), meta: meta.clone() };
+    let proved = async {
+        restore(kept, &target, &[], workers, progress).await?;
+        let recovery = begun.elapsed();
+        let findings = compare(kept, &target, workers, progress).await?;
+        Ok::<_, OperationError>(Proof { recovery, findings })
+    };
+    let proved = proved.await;
+    meta.stop().await;
+    let stopped = sandbox.stop().await;
+    let proof = proved?;
+    stopped.map(|()| proof)
+}
+
+/// Where its accounts are declared.
+fn file_of(dir: &Path) -> PathBuf {
+    dir.with_extension("yaml")
+}
+
+fn remove(dir: &Path) -> Result<(), OperationError> {
+    drop(fs::remove_file(file_of(dir)));
+    match Folder::open(dir).map_err(failed)? {
+        Some(folder) => folder.purge().map(drop).map_err(failed),
+        // It had not become one yet.
+        None => match fs::remove_dir_all(dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                let message = format!("cannot remove {}: {error}", dir.display());
+                Err(OperationError::failed("files", message))
+            }
+            Ok(()) | Err(_) => Ok(()),
+        },
+    }
+}
+
+impl Sandbox {
+    /// Starts a new cluster in a folder, with these arguments of `up`. What is left of another one there is removed.
+    /// `server` is the server program of the cluster that is backed up, if this process knows it.
+    pub async fn start(
+        dir: &Path,
+        wanted: &[OsString],
+        server: Option<&Path>,
+        patience: Duration,
+    ) -> Result<Self, OperationError> {
+        remove(dir)?;
+        let server = server.into_iter().flat_map(|path| ["--mariadbd".into(), path.into()]);
+        let wanted = &wanted.iter().cloned().chain(server).collect::<Vec<OsString>>();
+        let begun = Instant::now();
+        let mut started = Self::start_anew(dir, wanted, patience).await;
+        for _ in 1..STARTS_MAX {
+            match &started {
+                Err(error) if begun.elapsed() < patience => {
+                    tracing::warn!(%error, "the cluster to restore into is started again");
+                }
+                Ok(_) | Err(_) => break,
+            }
+            drop(remove(dir));
+            started = Self::start_anew(dir, wanted, patience).await;
+        }
+        if started.is_err() {
+            // The failure says more than what may be left.
+            drop(remove(dir));
+        }
+        started
+    }
+
+    async fn start_anew(
+        dir: &Path,
+        wanted: &[OsString],
+        patience: Duration,
+    ) -> Result<Self, OperationError> {
+        let password = random(24)?;
+        let broken = |error: &dyn std::error::Error| {
+            OperationError::failed("sandbox", format!("cannot start a cluster: {}", chain(error)))
+        };
+        let program = std::env::current_exe().map_err(|error| broken(&error))?;
+        // `up` refuses a directory with logs in it that it has not claimed.
+        Folder::open_or_take(dir).map_err(failed)?;
+        let log = dir.join("logs").join("up.log");
+        let made = fs::create_dir_all(dir.join("logs")).and_then(|()| File::create(&log));
+        let accounts =
+            format!("apiVersion: shardline/v1\nusers:\n  {USER}: {{ password: \"{password}\" }}\n");
+        write_secret(&file_of(dir), &accounts).map_err(|error| broken(&error))?;
+        let out = made.map_err(|error| broken(&error))?;
+        let errors = out.try_clone().map_err(|error| broken(&error))?;
+        let spawner = Spawner::start(program.clone()).map_err(|error| broken(&error))?;
+        let command = ChildCommand {
+            program,
+            arguments: [
+                "up".into(),
+                "--dir".into(),
+                dir.into(),
+                "--config".into(),
+                file_of(dir).into(),
+            ]
+            .into_iter()
+            .chain(wanted.iter().cloned())
+            .collect(),
+            environment: Vec::new(),
+            stdout: Stdio::from(out),
+            stderr: Stdio::from(errors),
+        };
+        let ours = std::env::vars_os().map(|(name, _)| name).filter(|name| {
+            let name = name.to_string_lossy();
+            name.starts_with(OURS) && !KEPT.contains(&name.as_ref())
+        });
+        let child = spawner.spawn_without(command, ours.collect()).await;
+        let mut child = child.map_err(|error| broken(&error))?;
+        let run = ready(dir, &log, &mut child, patience).await?;
+        Ok(Self { dir: dir.to_owned(), child, run, password, _spawner: spawner })
+    }
+
+    /// Who may log in, and where.
+    pub fn login(&self) -> Login {
+        Login {
+            host: "127.0.0.1".to_owned(),
+            port: self.run.sql_port,
+            user: USER.to_owned(),
+            password: self.password.clone(),
+        }
+    }
+
+    /// Its catalog.
+    pub async fn meta(&self) -> Result<Arc<MetaClient>, OperationError> {
+        let client = ClientConfig::new(self.run.meta.clone());
+        let meta = MetaClient::connect(client, &Shutdown::new()).await;
+        meta.map_err(|error| OperationError::unavailable("sandbox", chain(&error)))
+    }
+
+    /// Stops the cluster and removes its folder.
+    pub async fn stop(mut self) -> Result<(), OperationError> {
+        let pid = self.child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+        if let Some(pid) = pid {
+            // It may have ended by itself.
+            let _ = kill_process(pid, Signal::TERM);
+        }
+        if tokio::time::timeout(STOP_MAX, self.child.wait()).await.is_err() {
+            // Its servers end with it.
+            self.child.kill().await.map_err(|error| {
+                OperationError::failed("sandbox", format!("the cluster does not stop: {error}"))
+            })?;
+        }
+        remove(&self.dir)
+    }
+}
+
+/// Waits until the cluster takes statements.
+async fn ready(
+    dir: &Path,
+    log: &Path,
+    child: &mut Child,
+    patience: Duration,
+) -> Result<RunState, OperationError> {
+    let begun = Instant::now();
+    loop {
+        if let Some(folder) = Folder::open(dir).map_err(failed)?
+            && let Some(run) = folder.run_state().map_err(failed)?
+            && run.ready
+        {
+            return Ok(run);
+        }
+        let ended = child.try_wait().ok().flatten();
+        if ended.is_some() || begun.elapsed() > patience {
+            let said = fs::read_to_string(log).unwrap_or_default();
+            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("nothing");
+            let message = format!("a cluster to restore into does not start; it said: {last}");
+            return Err(OperationError::failed("sandbox", message)
+                .hint("it runs beside the backup and needs room there, and a server's program"));
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}

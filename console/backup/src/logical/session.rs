@@ -1,0 +1,180 @@
+//! A session with a proxy that reads and writes whole tables: values come and go as they are stored.
+
+use super::part::SETTINGS;
+use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
+use shardline_admin::error::OperationError;
+use shardline_base::chain;
+use std::{
+    fmt,
+    time::{Duration, Instant},
+};
+
+/// How long a proxy may take to let one in.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
+/// How long a statement may take to answer, and a row to come.
+const ANSWER_MAX: Duration = Duration::from_secs(1_800);
+/// A statement that was rolled back is tried so often.
+const ATTEMPTS_MAX: u32 = 20;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
+/// A lock was waited for too long, or two transactions waited for each other: nothing has happened.
+const ROLLED_BACK: [u16; 2] = [1205, 1213];
+
+/// How a proxy is reached.
+#[derive(Clone)]
+pub struct Login {
+    /// Host name or IP address.
+    pub host: String,
+    /// TCP port.
+    pub port: u16,
+    /// User name.
+    pub user: String,
+    /// Password; empty for none.
+    pub password: String,
+}
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}:{}", self.user, self.host, self.port)
+    }
+}
+
+/// A logged-in session.
+pub(super) struct Session {
+    connection: Conn,
+}
+
+/// Waits until all shards show one moment: what was under way before is decided then, and what was given up is undone.
+///
+/// # Errors
+/// They do not within a time.
+pub async fn settled(login: &Login, patience: Duration) -> Result<(), OperationError> {
+    let begun = Instant::now();
+    loop {
+        let shown = async {
+            let mut session = Session::open(login).await?;
+            session.run(super::moment::SNAPSHOT).await?;
+            session.run("ROLLBACK").await
+        };
+        match shown.await {
+            Err(error) if begun.elapsed() > patience => return Err(error),
+            Err(_) => tokio::time::sleep(ATTEMPT_PAUSE).await,
+            Ok(()) => return Ok(()),
+        }
+    }
+}
+
+fn failed(sql: &str, reason: &str) -> OperationError {
+    let cut = sql.floor_char_boundary(200);
+    OperationError::failed("statement", format!("{reason} (in: {})", &sql[..cut]))
+}
+
+fn silent() -> Error {
+    let text = format!("no answer within {} s", ANSWER_MAX.as_secs());
+    Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, text).into())
+}
+
+impl Session {
+    /// Logs in.
+    pub(super) async fn open(login: &Login) -> Result<Self, OperationError> {
+        let options = OptsBuilder::default()
+            .ip_or_hostname(login.host.clone())
+            .tcp_port(login.port)
+            .user(Some(&login.user))
+            .pass(Some(&login.password))
+            .prefer_socket(false)
+            .stmt_cache_size(0);
+        let refused = |reason: String| {
+            OperationError::unavailable("proxy", format!("no session at {login:?}: {reason}"))
+        };
+        let login = tokio::time::timeout(LOGIN_MAX, Conn::new(options)).await;
+        let connection = login
+            .map_err(|_| refused(format!("no answer within {} s", LOGIN_MAX.as_secs())))?
+            .map_err(|error| refused(chain(&error)))?;
+        let mut session = Self { connection };
+        session.run(SETTINGS).await?;
+        // Rows keep the numbers that they have.
+        session.run("SET shardline_allow_explicit_ids = 1").await?;
+        Ok(session)
+    }
+
+    async fn tried(&mut self, sql: &str) -> Result<(), Error> {
+        let ran = tokio::time::timeout(ANSWER_MAX, self.connection.query_drop(sql)).await;
+        ran.unwrap_or_else(|_| Err(silent()))
+    }
+
+    /// Runs a statement.
+    pub(super) async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
+        self.tried(sql).await.map_err(|error| failed(sql, &chain(&error)))
+    }
+
+    /// The same; false when a lock was waited for in vain.
+    pub(super) async fn run_unless_locked(&mut self, sql: &str) -> Result<bool, OperationError> {
+        match self.tried(sql).await {
+            Ok(()) => Ok(true),
+            Err(Error::Server(error)) if ROLLED_BACK.contains(&error.code) => Ok(false),
+            Err(error) => Err(failed(sql, &chain(&error))),
+        }
+    }
+
+    /// Runs a statement outside transactions until others are not in its way.
+    pub(super) async fn insist(&mut self, sql: &str) -> Result<(), OperationError> {
+        for attempt in 1..=ATTEMPTS_MAX {
+            if self.run_unless_locked(sql).await? {
+                return Ok(());
+            }
+            tokio::time::sleep(ATTEMPT_PAUSE * attempt).await;
+        }
+        Err(failed(sql, &format!("others were in the way {ATTEMPTS_MAX} times")))
+    }
+
+    /// Gives each row of an answer to `each`, as it comes.
+    pub(super) async fn each(
+        &mut self,
+        sql: &str,
+        mut each: impl FnMut(&Row) -> Result<(), OperationError>,
+    ) -> Result<(), OperationError> {
+        let wrong = |error: Error| failed(sql, &chain(&error));
+        let asked = tokio::time::timeout(ANSWER_MAX, self.connection.query_iter(sql)).await;
+        let mut rows = asked.unwrap_or_else(|_| Err(silent())).map_err(wrong)?;
+        loop {
+            let next = tokio::time::timeout(ANSWER_MAX, rows.next()).await;
+            match next.unwrap_or_else(|_| Err(silent())).map_err(wrong)? {
+                Some(row) => each(&row)?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    /// The rows of a short answer as texts; NULL is the empty one.
+    pub(super) async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
+        let mut all = Vec::new();
+        self.each(sql, |row| {
+            let text = |place| String::from_utf8_lossy(bytes(row, place).unwrap_or_default());
+            all.push((0..row.len()).map(|place| text(place).into_owned()).collect());
+            Ok(())
+        })
+        .await?;
+        Ok(all)
+    }
+
+    /// Ends it.
+    pub(super) async fn close(self) {
+        // The proxy sees that it is gone, too.
+        let _ = self.connection.disconnect().await;
+    }
+}
+
+/// A value of an answer to a text; None is NULL.
+pub(super) fn bytes(row: &Row, place: usize) -> Option<&[u8]> {
+    match row.as_ref(place)? {
+        Value::Bytes(bytes) => Some(bytes),
+        // Answers to texts have nothing else.
+        Value::NULL
+        | Value::Int(_)
+        | Value::UInt(_)
+        | Value::Float(_)
+        | Value::Double(_)
+        | Value::Date(..)
+        | Value::Time(..) => None,
+    }
+}

@@ -1,0 +1,324 @@
+//! Takes a backup: several sessions that see one moment read all tables, slice by slice, into files.
+
+use super::{
+    configuration,
+    crew::{Crew, WORKERS_MAX, given_up},
+    manifest::{
+        DatabaseEntry, DefinitionEntry, FORMAT, GlobalIndexEntry, Manifest, PartEntry, RuleEntry,
+        TableEntry,
+    },
+    moment::Moment,
+    part::PartWriter,
+    progress::Progress,
+    seal::Recipients,
+    session::{Login, Session},
+    slice::{Reading, Slice},
+    store::{Draft, Store},
+};
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use shardline_meta_client::MetaClient;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    predicate::quote_identifier,
+};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+/// A file ends with the row that reaches so many bytes of text: files are what a restore shares out.
+const PART_BYTES: u64 = 64 << 20;
+
+/// What is to be backed up, and where to.
+pub struct Wanted {
+    /// The backup's name.
+    pub id: String,
+    /// Where it goes.
+    pub store: Store,
+    /// The proxy that reads.
+    pub login: Login,
+    /// The catalog.
+    pub meta: Arc<MetaClient>,
+    /// These databases; all when there are none.
+    pub databases: Vec<String>,
+    /// Sessions that read at a time.
+    pub workers: usize,
+    /// What the servers have besides tables.
+    pub definitions: Vec<DefinitionEntry>,
+    /// Public keys that its rows are encrypted for.
+    pub recipients: Recipients,
+    /// When that was, in seconds since 1970, where it is not now.
+    pub moment_unix_s: Option<u64>,
+}
+
+/// What the workers share.
+struct Work {
+    draft: Draft,
+    tables: Vec<Reading>,
+    slices: Mutex<VecDeque<(usize, Slice)>>,
+    parts: Mutex<Vec<(usize, PartEntry)>>,
+    numbers: AtomicU64,
+    progress: Arc<Progress>,
+}
+
+/// Takes a backup, or leaves nothing.
+///
+/// # Errors
+/// A database is not there, a shard or the disk fails, or a schema changes meanwhile.
+pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest, OperationError> {
+    let draft = wanted.store.begin(&wanted.id, wanted.recipients.clone()).await?;
+    progress.begin("waits for one moment of all shards", 0);
+    let workers = wanted.workers.clamp(1, WORKERS_MAX);
+    let crew = Crew::start("backup", workers)?;
+    let moment = Moment::open(&crew, &wanted.login, &wanted.meta, workers).await?;
+    let Moment { mut sessions, catalog, unix_s } = moment;
+    let unix_s = wanted.moment_unix_s.unwrap_or(unix_s);
+    let mut manifest = described(wanted, &catalog, unix_s)?;
+    let tables: Vec<Arc<Table>> = tables_of(&catalog, &manifest);
+    progress.begin("reads definitions", 0);
+    let Some(first) = sessions.pop() else {
+        return Err(OperationError::failed("sessions", "no session was opened"));
+    };
+    let readings: Vec<Reading> = tables.iter().map(|table| Reading::of(table)).collect();
+    let entries = tables.iter().zip(&readings).map(|(table, reading)| TableEntry {
+        database: table.database.clone(),
+        name: table.name.clone(),
+        clause: shardline_router::clause::of_table::clause_text(table, &catalog),
+        columns: reading.columns.clone(),
+        global_indexes: global_indexes(&catalog, table),
+        ..TableEntry::default()
+    });
+    manifest.tables = entries.collect();
+    for (table, entry) in tables.iter().zip(&mut manifest.tables) {
+        if table.auto_increment.is_some() {
+            entry.next_id = Some(next_id(&wanted.meta, table).await?);
+        }
+    }
+    let planned = crew.run(plan(first, manifest, readings)).await?;
+    let Planned { session, mut manifest, tables, slices, rows } = planned;
+    sessions.push(session);
+    progress.begin("reads tables", rows);
+    let work = Arc::new(Work {
+        draft,
+        tables,
+        slices: Mutex::new(slices),
+        parts: Mutex::default(),
+        numbers: AtomicU64::new(1),
+        progress: progress.clone(),
+    });
+    let all = sessions.into_iter().map(|session| work.clone().run(session));
+    crew.all(all).await?;
+    let Some(Work { draft, parts, .. }) = Arc::into_inner(work) else {
+        return Err(OperationError::failed("broken", "a worker has not ended"));
+    };
+    let mut parts = parts.into_inner();
+    parts.sort_by(|one, other| one.1.file.cmp(&other.1.file));
+    for (table, part) in parts {
+        manifest.tables[table].content.join(part.content);
+        manifest.tables[table].parts.push(part);
+    }
+    progress.begin("keeps the backup", 0);
+    // What comes out of an archive is in a cluster that was made for it: its accounts are nobody's.
+    let is_whole = wanted.databases.is_empty() && wanted.moment_unix_s.is_none();
+    let items = if is_whole { configuration::items(&catalog) } else { Vec::new() };
+    crew.run(async move {
+        if !items.is_empty() {
+            manifest.configuration = Some(configuration::write(&draft, &items)?);
+        }
+        draft.finish(&manifest).await.map(|()| manifest)
+    })
+    .await
+}
+
+fn described(wanted: &Wanted, catalog: &Catalog, unix_s: u64) -> Result<Manifest, OperationError> {
+    let missing = wanted.databases.iter().find(|name| !catalog.databases.contains_key(*name));
+    if let Some(missing) = missing {
+        return Err(OperationError::not_found("database", missing));
+    }
+    let chosen = |name: &String| wanted.databases.is_empty() || wanted.databases.contains(name);
+    let names = catalog.databases.keys().filter(|name| chosen(name));
+    let definitions = wanted.definitions.iter().filter(|one| chosen(&one.database));
+    let rule = |rule: &shardline_model::catalog::TableRule| RuleEntry {
+        database: rule.database.clone(),
+        table: rule.table.clone(),
+        clause: rule.clause.clone(),
+    };
+    Ok(Manifest {
+        // What is not encrypted can be read by older programs.
+        format: if wanted.recipients.is_empty() { 1 } else { FORMAT },
+        id: wanted.id.clone(),
+        cluster: catalog.cluster.clone(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        moment_unix_s: unix_s,
+        epoch: catalog.epoch.0,
+        shards: catalog.shards.values().map(|shard| shard.name.clone()).collect(),
+        databases: names
+            .map(|name| DatabaseEntry { name: name.clone(), create: String::new() })
+            .collect(),
+        tables: Vec::new(),
+        definitions: definitions.map(|one| with_definer(one, catalog)).collect(),
+        rules: catalog.rules.iter().map(rule).collect(),
+        users: catalog.users.keys().cloned().collect(),
+        configuration: None,
+        recipients: wanted.recipients.texts(),
+    })
+}
+
+/// Only the catalog has the definers of views and functions.
+fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
+    let DefinitionEntry { kind, database, name, create } = entry;
+    let definer = match kind.as_str() {
+        "VIEW" => catalog.table(database, name).and_then(|view| view.definer.clone()),
+        "FUNCTION" => catalog.function(database, name).and_then(|uses| uses.definer),
+        _ => None,
+    };
+    let create = definer.map_or_else(|| create.clone(), |definer| definer.shown_in(create));
+    DefinitionEntry { create, ..entry.clone() }
+}
+
+/// The tables with rows of their own, in the order in which they were made.
+fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
+    let chosen = |table: &&Arc<Table>| {
+        let database = manifest.databases.iter().any(|one| one.name == table.database);
+        database && !table.is_view() && !catalog.is_global_index(table.id)
+    };
+    let mut tables: Vec<Arc<Table>> = catalog.tables().filter(chosen).cloned().collect();
+    tables.sort_by_key(|table| table.id);
+    tables
+}
+
+fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
+    let entry = |index: &Arc<shardline_model::global_index::GlobalIndex>| GlobalIndexEntry {
+        name: index.name.clone(),
+        columns: index.columns.clone(),
+        repeats: !index.unique,
+    };
+    catalog.global_indexes_of(table.id).map(entry).collect()
+}
+
+/// The number that no row of the backup has yet, nor one that was deleted before.
+async fn next_id(meta: &MetaClient, table: &Table) -> Result<u64, OperationError> {
+    let asked = meta.reserve(table.id, 0, None).await;
+    let asked = asked
+        .map_err(|error| OperationError::unavailable("metadata", shardline_base::chain(&error)))?;
+    Ok(asked.start)
+}
+
+/// What is to be read.
+struct Planned {
+    session: Session,
+    manifest: Manifest,
+    tables: Vec<Reading>,
+    slices: VecDeque<(usize, Slice)>,
+    rows: u64,
+}
+
+/// Asks for definitions and sizes, and cuts large tables. The largest come first.
+async fn plan(
+    mut session: Session,
+    mut manifest: Manifest,
+    tables: Vec<Reading>,
+) -> Result<Planned, OperationError> {
+    let mut sizes = BTreeMap::new();
+    let missing = || OperationError::failed("definition", "a definition has no text");
+    for database in &mut manifest.databases {
+        let name = quote_identifier(&database.name);
+        let shown = session.texts(&format!("SHOW CREATE DATABASE {name}")).await?;
+        let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1));
+        database.create = text.ok_or_else(missing)?;
+        for row in session.texts(&format!("SHOW TABLE STATUS FROM {name}")).await? {
+            // Name, engine, version, format, rows, mean length, length of the data.
+            let number = |place: usize| row.get(place).and_then(|text| text.parse::<u64>().ok());
+            let size = (number(4).unwrap_or(0), number(6).unwrap_or(0));
+            let table = row.first().cloned().unwrap_or_default();
+            sizes.insert((database.name.clone(), table), size);
+        }
+    }
+    let (mut slices, mut rows) = (Vec::new(), 0);
+    for (place, (entry, reading)) in manifest.tables.iter_mut().zip(&tables).enumerate() {
+        let shown = session.texts(&format!("SHOW CREATE TABLE {}", reading.name)).await?;
+        let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1));
+        entry.create = text.ok_or_else(missing)?;
+        let size = sizes.get(&(entry.database.clone(), entry.name.clone()));
+        let (counted, bytes) = size.copied().unwrap_or_default();
+        rows += counted;
+        let cut = reading.slices(&mut session, bytes).await?;
+        let each = bytes / cut.len().max(1) as u64;
+        slices.extend(cut.into_iter().map(|slice| (each, place, slice)));
+    }
+    slices.sort_by_key(|(bytes, ..)| std::cmp::Reverse(*bytes));
+    let slices = slices.into_iter().map(|(_, place, slice)| (place, slice)).collect();
+    Ok(Planned { session, manifest, tables, slices, rows })
+}
+
+impl Work {
+    /// Reads slices until there are no more.
+    async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
+        let read = self.read(&mut session).await;
+        if read.is_err() {
+            self.progress.give_up();
+        }
+        session.close().await;
+        read
+    }
+
+    async fn read(&self, session: &mut Session) -> Result<(), OperationError> {
+        while !self.progress.is_given_up() {
+            let next = self.slices.lock().pop_front();
+            let Some((table, slice)) = next else { break };
+            self.copy(session, table, slice).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy(
+        &self,
+        session: &mut Session,
+        table: usize,
+        slice: Slice,
+    ) -> Result<(), OperationError> {
+        let reading = &self.tables[table];
+        let mut open: Option<PartWriter> = None;
+        reading
+            .rows(session, slice, |row| {
+                if self.progress.is_given_up() {
+                    return Err(given_up());
+                }
+                if let Some(full) = open.take_if(|part| part.text_bytes() >= PART_BYTES) {
+                    self.keep(table, full)?;
+                }
+                let part = match &mut open {
+                    Some(part) => part,
+                    none => none.insert(self.begin(reading)?),
+                };
+                self.progress.count(1, row.len() as u64);
+                part.push(row).map_err(|error| disk(&error))
+            })
+            .await?;
+        open.map_or(Ok(()), |part| self.keep(table, part))
+    }
+
+    fn begin(&self, reading: &Reading) -> Result<PartWriter, OperationError> {
+        let recipients = &self.draft.recipients;
+        let sealed = if recipients.is_empty() { "" } else { ".age" };
+        let name = format!("rows-{:06}.sql.zst{sealed}", self.numbers.fetch_add(1, Relaxed));
+        let file = self.draft.create(&name)?;
+        let part = PartWriter::new(name, file, recipients, reading.insert());
+        part.map_err(|error| disk(&error))
+    }
+
+    fn keep(&self, table: usize, part: PartWriter) -> Result<(), OperationError> {
+        let entry = part.finish().map_err(|error| disk(&error))?;
+        self.parts.lock().push((table, entry));
+        Ok(())
+    }
+}
+
+fn disk(error: &std::io::Error) -> OperationError {
+    OperationError::failed("disk", format!("cannot write the backup: {error}"))
+        .hint("look for room on the disk, or name another folder with --to")
+}

@@ -1,0 +1,223 @@
+//! Brings the catalog to what a seed says: adds what is missing, corrects what differs,
+//! removes nothing. Running it again changes nothing.
+
+use crate::{
+    Seed,
+    seed::{SeedShard, SeedUser},
+};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::chain;
+use shardline_meta_client::MetaClient;
+use shardline_model::{
+    catalog::{Apart, ServerAddress, Shard, User},
+    change::Change,
+    id::ShardId,
+    rights::Rights,
+};
+use shardline_mysql::password::{has_password, with_password};
+use std::sync::Arc;
+
+/// Proposes what is missing.
+pub async fn sow(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
+    propose(meta, changes(&meta.catalog(), seed)?).await
+}
+
+/// Proposes changes, one after the other.
+pub async fn propose(meta: &MetaClient, changes: Vec<Change>) -> Result<(), Failure> {
+    for change in changes {
+        meta.propose(change).await.map_err(|error| {
+            Failure::new(Reason::Failed, format!("writing the first catalog: {}", chain(&error)))
+        })?;
+    }
+    Ok(())
+}
+
+/// The changes from a catalog to a seed.
+pub fn changes(
+    catalog: &shardline_model::catalog::Catalog,
+    seed: &Seed,
+) -> Result<Vec<Change>, Failure> {
+    let mut changes = Vec::new();
+    // A name that was given later stays.
+    if catalog.cluster.is_empty() {
+        changes.push(Change::SetCluster { name: seed.cluster.clone() });
+    }
+    let mut last = catalog.last_ids.shard;
+    for wanted in &seed.shards {
+        let (name, primary) = (wanted.name.clone(), wanted.primary.clone());
+        let replicas = wanted.replicas.clone();
+        match catalog.shard_named(&wanted.name) {
+            None if wanted.unsown => {}
+            None => {
+                changes.push(Change::AddShard { name, primary, replicas });
+                last += 1;
+                let apart = wanted.computes.then_some(Apart::Computing);
+                let id = ShardId(last);
+                changes.extend(apart.map(|apart| Change::SetApart { id, apart: Some(apart) }));
+            }
+            Some(shard) => {
+                let (primary, replicas) = corrected(shard, wanted);
+                if shard.primary != primary || shard.replicas != replicas {
+                    changes.push(Change::UpdateShard { id: shard.id, name, primary, replicas });
+                }
+            }
+        }
+    }
+    if let Some(rules) = &seed.rules
+        && catalog.rules != *rules
+    {
+        changes.push(Change::SetRules(rules.clone()));
+    }
+    for wanted in &seed.users {
+        let known = catalog.users.get(&wanted.name).map(Arc::as_ref);
+        let user = user(known, wanted)?;
+        if known != Some(&user) {
+            changes.push(Change::PutUser(user));
+        }
+    }
+    changes.extend(seed.shared.as_ref().and_then(|shared| shared.change(catalog)));
+    if let Some(policy) = seed.failover
+        && catalog.supervision.policy != policy
+    {
+        changes.push(Change::SetFailoverPolicy(policy));
+    }
+    Ok(changes)
+}
+
+/// The servers of a shard as they are reached now. A server on this machine is known by its socket
+/// and keeps the part that it has by the catalog; with a single server there is nothing to keep.
+fn corrected(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<ServerAddress>) {
+    if shard.replicas.is_empty() {
+        return (wanted.primary.clone(), wanted.replicas.clone());
+    }
+    let now = || std::iter::once(&wanted.primary).chain(&wanted.replicas);
+    let of = |known: &ServerAddress| {
+        let same = |one: &&ServerAddress| one.socket.is_some() && one.socket == known.socket;
+        now().find(same).unwrap_or(known).clone()
+    };
+    (of(&shard.primary), shard.replicas.iter().map(of).collect())
+}
+
+/// An account as it is wanted, from the one that is known.
+pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
+    let user = match (known, &wanted.password) {
+        (Some(user), None) => user.clone(),
+        (Some(user), Some(password)) if has_password(user, password) => user.clone(),
+        (None, None) if wanted.admission.as_ref().is_some_and(|one| one.is_role) => {
+            User { name: wanted.name.clone(), ..User::default() }
+        }
+        (None, None) => {
+            let message = format!("user {} is new and has no password", wanted.name);
+            return Err(Failure::new(Reason::Usage, message)
+                .hint("write password: ${NAME}, or password: \"\" for none"));
+        }
+        (known, Some(password)) => {
+            let new =
+                || User { name: wanted.name.clone(), rights: Rights::all(), ..User::default() };
+            with_password(known.cloned().unwrap_or_else(new), password)
+                .map_err(|error| Failure::new(Reason::Failed, chain(&error)))?
+        }
+    };
+    let rights = wanted.rights.clone().unwrap_or_else(|| user.rights.clone());
+    let admission = wanted.admission.clone().unwrap_or_else(|| user.admission.clone());
+    Ok(User { rights, admission, ..user })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardline_model::catalog::Catalog;
+
+    fn seed(port: u16) -> Seed {
+        let primary = ServerAddress { host: "127.0.0.1".into(), port, socket: None };
+        Seed {
+            cluster: "bank".into(),
+            shards: vec![SeedShard {
+                name: "s1".into(),
+                primary,
+                replicas: Vec::new(),
+                unsown: false,
+                computes: false,
+            }],
+            rules: None,
+            users: vec![
+                SeedUser {
+                    name: "root".into(),
+                    password: Some(String::new()),
+                    rights: None,
+                    admission: None,
+                },
+                SeedUser {
+                    name: "app".into(),
+                    password: Some("secret".into()),
+                    rights: None,
+                    admission: None,
+                },
+            ],
+            shared: None,
+            failover: None,
+        }
+    }
+
+    #[test]
+    fn a_second_sowing_changes_nothing_and_a_moved_server_is_corrected() {
+        let mut catalog = Catalog::default();
+        let first = changes(&catalog, &seed(4311)).expect("changes");
+        assert_eq!(first.len(), 4);
+        for change in first {
+            catalog.apply(&change).expect("valid");
+        }
+        assert_eq!(changes(&catalog, &seed(4311)).expect("changes"), []);
+        let moved = changes(&catalog, &seed(4399)).expect("changes");
+        assert!(matches!(moved.as_slice(), [Change::UpdateShard { .. }]), "{moved:?}");
+    }
+
+    #[test]
+    fn a_user_without_a_password_keeps_the_one_that_is_there() {
+        let mut catalog = Catalog::default();
+        for change in changes(&catalog, &seed(1)).expect("changes") {
+            catalog.apply(&change).expect("valid");
+        }
+        let named = |name: &str| SeedUser {
+            name: name.into(),
+            password: None,
+            rights: None,
+            admission: None,
+        };
+        let kept = Seed { users: vec![named("app")], ..seed(1) };
+        assert_eq!(changes(&catalog, &kept).expect("changes"), []);
+        let new = Seed { users: vec![named("new")], ..seed(1) };
+        assert!(changes(&catalog, &new).expect_err("refused").message.contains("no password"));
+    }
+
+    #[test]
+    fn servers_keep_their_parts_when_their_ports_move() {
+        let server = |name: &str, port| ServerAddress {
+            host: "127.0.0.1".into(),
+            port,
+            socket: Some(format!("/{name}.sock")),
+        };
+        let with = |ports: [u16; 2]| SeedShard {
+            replicas: vec![server("s1-r1", ports[1])],
+            primary: server("s1", ports[0]),
+            ..seed(0).shards[0].clone()
+        };
+        let mut catalog = Catalog::default();
+        let first = Seed { shards: vec![with([1, 2])], ..seed(0) };
+        for change in changes(&catalog, &first).expect("changes") {
+            catalog.apply(&change).expect("valid");
+        }
+        let shard = catalog.shard_named("s1").expect("there").clone();
+        let (id, name) = (shard.id, shard.name.clone());
+        let (primary, replicas) = (server("s1-r1", 2), vec![server("s1", 1)]);
+        catalog.apply(&Change::UpdateShard { id, name, primary, replicas }).expect("valid");
+        assert_eq!(changes(&catalog, &first).expect("changes"), []);
+        let moved = Seed { shards: vec![with([7, 8])], ..seed(0) };
+        match changes(&catalog, &moved).expect("changes").as_slice() {
+            [Change::UpdateShard { primary, replicas, .. }] => {
+                assert_eq!((primary, replicas), (&server("s1-r1", 8), &vec![server("s1", 7)]));
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Shards and their servers. A shard that is missing is added, which copies definitions and broadcast tables; rows
+//! go to it, and away from one that is too many, only when somebody says so.
+
+use super::Wish;
+use crate::{
+    ShardsSpec,
+    export::address,
+    file::ShardSpec,
+    seed::server_address,
+    step::{By, Kind, Step},
+};
+use shardline_model::{
+    catalog::{Catalog, Shard},
+    change::Change,
+};
+use std::collections::BTreeMap;
+
+/// What is said of moves that have a job.
+const BY_JOB: &str = "until its job is finished: shardline rebalance rollback";
+
+/// The steps for all shards.
+pub(super) fn plan(
+    catalog: &Catalog,
+    wish: &Wish<'_>,
+    steps: &mut Vec<Step>,
+) -> Result<(), String> {
+    let added = match wish.file.shards.as_ref().map(|shards| &shards.value) {
+        None => return Ok(()),
+        Some(ShardsSpec::Local(count)) => counted(catalog, *count, wish.local, steps),
+        Some(ShardsSpec::Servers(wanted)) => named(catalog, wanted, wish, steps)?,
+    };
+    if added > 0 && !catalog.groups.is_empty() {
+        let (before, after) = (catalog.shards_for_rows(), catalog.shards_for_rows() + added);
+        let shards = |count: usize| Some(format!("on {count} shards"));
+        let step = Step::new(Kind::Data, "all", shards(before), shards(after));
+        steps.push(step.by(By::Move, "shardline rebalance start --all", BY_JOB));
+    }
+    Ok(())
+}
+
+/// A number of shards on servers of this machine; how many are added.
+fn counted(catalog: &Catalog, count: u32, local: bool, steps: &mut Vec<Step>) -> usize {
+    let (has, wanted) = (catalog.shards_for_rows(), count as usize);
+    let free = (1..).map(|number| format!("s{number}"));
+    let free = free.filter(|name| catalog.shard_named(name).is_none());
+    for name in free.take(wanted.saturating_sub(has)) {
+        let step = Step::new(Kind::Shard, &name, None, Some("a server on this machine".to_owned()));
+        let command = format!("shardline shard add {name} --local");
+        steps.push(match local {
+            true => Step { reversible: back(&name), ..step },
+            false => step.by(By::Hand, command, &back(&name)),
+        });
+    }
+    let with_rows = catalog.shards.values().filter(|shard| !catalog.is_computing(shard.id));
+    let surplus = with_rows.rev().take(has.saturating_sub(wanted));
+    steps.extend(surplus.map(|shard| surplus_shard(catalog, shard)));
+    wanted.saturating_sub(has)
+}
+
+fn back(name: &str) -> String {
+    format!("until it has rows: shardline shard remove {name}")
+}
+
+/// A shard that goes: first its rows, then the shard.
+fn surplus_shard(catalog: &Catalog, shard: &Shard) -> Step {
+    let (name, before) = (&shard.name, Some(address(&shard.primary)));
+    let step = Step::new(Kind::Shard, name, before, None);
+    match catalog.check(&Change::RemoveShard { id: shard.id }) {
+        Ok(()) => {
+            let command = format!("shardline shard remove {name}");
+            step.by(By::Hand, command, "by adding it again")
+        }
+        Err(_) => step.by(By::Move, format!("shardline shard drain {name}"), BY_JOB),
+    }
+}
+
+/// Shards by name; how many are added.
+fn named(
+    catalog: &Catalog,
+    wanted: &BTreeMap<String, ShardSpec>,
+    wish: &Wish<'_>,
+    steps: &mut Vec<Step>,
+) -> Result<usize, String> {
+    let mut added = 0;
+    for (name, spec) in wanted {
+        if let Some(shard) = catalog.shard_named(name) {
+            members(shard, spec, wish.prune, steps)?;
+            if spec.compute != catalog.is_computing(shard.id) {
+                let word = |computes: bool| {
+                    Some(if computes { "computes" } else { "has rows" }.to_owned())
+                };
+                let step = Step::new(Kind::Shard, name, word(!spec.compute), word(spec.compute));
+                let command = match spec.compute {
+                    // Then it is removed, and added with --compute.
+                    true => format!("shardline shard drain {name}"),
+                    false => format!("shardline shard drain {name} --undo"),
+                };
+                steps.push(step.by(By::Hand, command, "any time"));
+            }
+            continue;
+        }
+        added += usize::from(!spec.compute);
+        let mut servers = vec![spec.primary.clone()];
+        servers.extend(spec.replicas.iter().cloned());
+        let step = Step::new(Kind::Shard, name, None, Some(servers.join(", ")));
+        steps.push(Step { reversible: back(name), ..step });
+    }
+    let surplus = catalog.shards.values().filter(|_| wish.prune);
+    let surplus =
+        surplus.filter(|shard| !wanted.keys().any(|name| name.eq_ignore_ascii_case(&shard.name)));
+    steps.extend(surplus.map(|shard| surplus_shard(catalog, shard)));
+    Ok(added)
+}
+
+/// The servers of a shard that is there.
+fn members(
+    shard: &Shard,
+    spec: &ShardSpec,
+    prune: bool,
+    steps: &mut Vec<Step>,
+) -> Result<(), String> {
+    let (name, primary) = (&shard.name, address(&shard.primary));
+    let parsed = |text: &String| server_address(text, None).map(|server| address(&server));
+    let wanted_primary = parsed(&spec.primary)?;
+    let wanted: Vec<String> = spec.replicas.iter().map(parsed).collect::<Result<_, _>>()?;
+    let replicas: Vec<String> = shard.replicas.iter().map(address).collect();
+    let known = |server: &String| *server == primary || replicas.contains(server);
+    for server in wanted.iter().chain([&wanted_primary]).filter(|server| !known(server)) {
+        let step = Step::new(Kind::Replica, format!("{name} {server}"), None, Some(String::new()));
+        let command = format!("shardline shard add-replica {name} --server {server}");
+        let back = format!("any time: shardline shard remove-replica {name} {server}");
+        steps.push(step.by(By::Move, command, &back));
+    }
+    if wanted_primary != primary {
+        let (before, after) = (Some(primary.clone()), Some(wanted_primary.clone()));
+        let command = format!("shardline shard switchover {name} --to {wanted_primary}");
+        let step = Step::new(Kind::Primary, name, before, after);
+        steps.push(step.by(By::Hand, command, "any time, by another switchover"));
+    }
+    let is_wanted = |server: &String| *server == wanted_primary || wanted.contains(server);
+    for server in replicas.iter().filter(|server| prune && !is_wanted(server)) {
+        let step = Step::new(Kind::Replica, format!("{name} {server}"), Some(String::new()), None);
+        let command = format!("shardline shard remove-replica {name} {server}");
+        steps.push(step.by(By::Hand, command, "by adding it again"));
+    }
+    Ok(())
+}

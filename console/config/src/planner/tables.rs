@@ -1,0 +1,116 @@
+//! Tables that are there and are not spread as their rule says. A rule is for tables that come later, so these are
+//! steps of their own: they move rows.
+
+use super::full_name;
+use crate::step::{By, Kind, Step};
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind, TableRule},
+    placement::Placement,
+    predicate::quote_identifier,
+    rule::matches,
+};
+use shardline_router::{
+    clause::of_table::clause_text,
+    plan::{ShardingClause, TableName},
+    rule::parse,
+};
+use std::collections::HashMap;
+
+/// A rule with its clause read.
+type Rule<'a> = (&'a TableRule, ShardingClause);
+
+/// The steps for all tables.
+pub(super) fn plan(
+    catalog: &Catalog,
+    rules: &[TableRule],
+    steps: &mut Vec<Step>,
+) -> Result<(), String> {
+    let mut exact: HashMap<(&str, &str), Rule<'_>> = HashMap::new();
+    let mut patterns: Vec<Rule<'_>> = Vec::new();
+    for rule in rules {
+        let clause = parse(&rule.clause).map_err(|refusal| {
+            format!("the rule of {}.{}: {}", rule.database, rule.table, refusal.reason)
+        })?;
+        match rule.database.contains('*') || rule.table.contains('*') {
+            true => patterns.push((rule, clause)),
+            false => {
+                exact.entry((&rule.database, &rule.table)).or_insert((rule, clause));
+            }
+        }
+    }
+    for table in catalog.tables().filter(|table| is_at_rest(catalog, table)) {
+        let fits = |(rule, _): &&Rule<'_>| {
+            matches(&rule.database, &table.database) && matches(&rule.table, &table.name)
+        };
+        let rule = exact.get(&(table.database.as_str(), table.name.as_str()));
+        let Some((rule, clause)) = rule.or_else(|| patterns.iter().find(fits)) else { continue };
+        if !follows(catalog, table, clause) {
+            steps.push(step(catalog, table, rule));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a table has rows of its own that stay where they are.
+fn is_at_rest(catalog: &Catalog, table: &Table) -> bool {
+    !table.is_view()
+        && !catalog.is_global_index(table.id)
+        && !catalog.reshards.values().any(|reshard| reshard.table == table.id)
+}
+
+fn step(catalog: &Catalog, table: &Table, rule: &TableRule) -> Step {
+    let now = clause_text(table, catalog).unwrap_or_else(|| "SINGLE".to_owned());
+    let command = format!(
+        "ALTER TABLE {}.{} {} ASYNC",
+        quote_identifier(&table.database),
+        quote_identifier(&table.name),
+        rule.clause
+    );
+    let name = full_name(&table.database, &table.name);
+    Step::new(Kind::Table, name, Some(now), Some(rule.clause.clone())).by(
+        By::Move,
+        command,
+        "until its job is finished: shardline rebalance rollback",
+    )
+}
+
+/// Whether a table is spread as a clause says. Who owns which part does not count: a rule says how that begins,
+/// and rebalances change it.
+fn follows(catalog: &Catalog, table: &Table, clause: &ShardingClause) -> bool {
+    let method = |placement: &Placement| match placement {
+        Placement::Hash(_) => "hash",
+        Placement::Range(_) => "range",
+        Placement::List(_) => "list",
+    };
+    let spread = |wanted: &str, columns: &[String], colocate: Option<&TableName>| {
+        let Some(group) = table.group(catalog) else { return false };
+        let own = table.key_column_names();
+        let same_columns = own.len() == columns.len()
+            && own.iter().zip(columns).all(|(own, wanted)| own.eq_ignore_ascii_case(wanted));
+        let other = colocate.and_then(|other| {
+            let database =
+                if other.database.is_empty() { &table.database } else { &other.database };
+            catalog.table(database, &other.table)
+        });
+        let together = other.and_then(|other| other.group(catalog));
+        method(&group.placement) == wanted
+            && same_columns
+            && (other.is_none() || together.is_some_and(|together| together.id == group.id))
+    };
+    match clause {
+        ShardingClause::Broadcast => table.kind == TableKind::Broadcast,
+        ShardingClause::Single { shard } => match &table.kind {
+            TableKind::Single { shard: own } => shard.as_ref().is_none_or(|name| {
+                catalog.shard_named(name).is_some_and(|wanted| wanted.id == *own)
+            }),
+            TableKind::Sharded(_) | TableKind::Broadcast => false,
+        },
+        ShardingClause::Hash { columns, colocate } => spread("hash", columns, colocate.as_ref()),
+        ShardingClause::Range { columns, colocate, .. } => {
+            spread("range", columns, colocate.as_ref())
+        }
+        ShardingClause::List { columns, colocate, .. } => {
+            spread("list", columns, colocate.as_ref())
+        }
+    }
+}

@@ -1,0 +1,394 @@
+//! The supervisor of shards that are groups of servers: it watches them, gives each its part as
+//! the catalog says, and replaces a primary that is dead. [`group`] judges, [`watch`] looks and
+//! does what it says, [`failover`] and [`switchover`] replace a primary.
+//!
+//! Every proxy process has one; that of the live proxy with the smallest id acts, as the metadata
+//! service confirms with a majority. Nothing depends on there being one alone: each step that
+//! matters is a change of the catalog that names what it was decided from, or an order
+//! under a [`claim`].
+
+pub mod gtid;
+pub mod look;
+
+mod distant;
+pub mod group;
+
+#[cfg(test)]
+mod simulation;
+
+mod acknowledge;
+pub mod claim;
+pub mod member;
+mod orders;
+mod outage;
+
+mod failover;
+pub mod provision;
+mod rebuild;
+pub mod switchover;
+mod watch;
+
+pub use switchover::Switched;
+
+use claim::{Claim, Premise};
+use member::Member;
+use outage::Outage;
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use shardline_base::{Policy, Shutdown, Tasks, chain};
+use shardline_local::servers::LocalShards;
+use shardline_meta_client::{ClusterStatus, MetaClient, ProposeError};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    change::{Applied, Change},
+    id::{Epoch, Incarnation, ShardId},
+    supervision::{FailoverPolicy, NOTE_BYTES_MAX, NoteKind},
+};
+use shardline_mysql::account::Account;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+use watch::Watch;
+
+/// Between two looks at who leads and which shards there are.
+const LEAD_PAUSE: Duration = Duration::from_millis(500);
+/// So many look on beside the one that leads.
+const UNDERSTUDIES: usize = 2;
+/// How long servers may take to get their parts when a cluster starts.
+const SET_UP_MAX: Duration = Duration::from_secs(60);
+/// A proxy renews its lease more often.
+const RENEWED_MS: u64 = 4_000;
+/// Records of shards whose commits only replicas of other zones acknowledge: with the primary of which that is true.
+const DISTANT: &str = "distant-replicas";
+/// Between two looks at something that is waited for.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Why something was not done.
+#[derive(Debug, thiserror::Error)]
+pub enum SupervisorError {
+    /// The metadata service did not take it.
+    #[error("the metadata service: {0}")]
+    Metadata(String),
+    /// Somebody else was faster.
+    #[error("{0}")]
+    Moved(String),
+    /// A server did not do it.
+    #[error(transparent)]
+    Member(#[from] member::MemberError),
+    /// It cannot be done now.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<ProposeError> for SupervisorError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Rejected(why) => SupervisorError::Moved(why.reason),
+            error => SupervisorError::Metadata(chain(&error)),
+        }
+    }
+}
+
+/// What a process's supervisor does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Part {
+    /// It acts.
+    Leader,
+    /// It looks on: the leader may be lost together with a primary, and who has not seen the replicas before
+    /// could not tell which of them has everything.
+    Understudy,
+    /// Others do.
+    None,
+}
+
+impl Part {
+    fn looks_on(self) -> Self {
+        match self {
+            Part::Leader | Part::Understudy => Part::Understudy,
+            Part::None => Part::None,
+        }
+    }
+}
+
+/// Tells under which lease this process serves, while it does.
+type Incarnations = Box<dyn Fn() -> Option<Incarnation> + Send + Sync>;
+
+/// The supervisor of one process.
+pub struct Supervisor {
+    meta: Arc<MetaClient>,
+    account: Account,
+    local: OnceLock<Arc<LocalShards>>,
+    incarnation: OnceLock<Incarnations>,
+    part: Mutex<Part>,
+    watched: Mutex<BTreeMap<ShardId, Shutdown>>,
+}
+
+impl std::fmt::Debug for Supervisor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Supervisor").field("part", &self.part).finish_non_exhaustive()
+    }
+}
+
+impl Supervisor {
+    /// With this account on the servers.
+    pub fn new(meta: Arc<MetaClient>, account: Account) -> Arc<Self> {
+        Arc::new(Supervisor {
+            meta,
+            account,
+            local: OnceLock::new(),
+            incarnation: OnceLock::new(),
+            part: Mutex::new(Part::None),
+            watched: Mutex::default(),
+        })
+    }
+
+    /// Tells that this process runs servers.
+    pub fn set_local(&self, local: Arc<LocalShards>) {
+        // Told once, by whoever builds the process.
+        let _ = self.local.set(local);
+    }
+
+    /// Tells how to know this process's lease.
+    pub fn set_incarnation(
+        &self,
+        incarnation: impl Fn() -> Option<Incarnation> + Send + Sync + 'static,
+    ) {
+        let _ = self.incarnation.set(Box::new(incarnation));
+    }
+
+    /// Gives all servers their parts, before anybody uses the cluster: none is replaced. Returns
+    /// when every primary takes writes, or after a while.
+    ///
+    /// # Errors
+    /// The primary of a shard does not take writes, and why.
+    pub async fn set_up(self: &Arc<Self>) -> Result<(), String> {
+        let deadline = Instant::now() + SET_UP_MAX;
+        let shards: Vec<Arc<Shard>> = self.catalog().shards.values().cloned().collect();
+        let grouped = shards.into_iter().filter(|shard| !shard.replicas.is_empty());
+        let all = grouped.map(|shard| async move {
+            let mut watch = Watch::new(self.clone(), shard.id);
+            loop {
+                watch.tick(Some(FailoverPolicy::Off)).await;
+                match watch.serves() {
+                    Ok(()) => return Ok(()),
+                    Err(reason) if Instant::now() >= deadline => {
+                        return Err(format!("shard {}: {reason}", shard.name));
+                    }
+                    Err(_) => tokio::time::sleep(PAUSE * 10).await,
+                }
+            }
+        });
+        futures_util::future::try_join_all(all).await.map(|_| ())
+    }
+
+    /// Watches until it is told to stop.
+    pub async fn run(self: Arc<Self>, stop: Shutdown) {
+        // After a panic, the tasks of the previous run are gone.
+        self.watched.lock().clear();
+        let tasks = Tasks::new("supervisor", &stop);
+        let mut outage = Outage::default();
+        loop {
+            let asked = Instant::now();
+            let status = self.status().await.ok().filter(|status| status.confirmed);
+            let part = self.find_part(status.as_ref());
+            if let Some(text) =
+                outage.step(asked..Instant::now(), status.is_some(), part == Part::Leader)
+            {
+                for shard in self.catalog().shards.values().filter(|one| !one.replicas.is_empty()) {
+                    self.note(shard, NoteKind::Refused, &text).await;
+                }
+            }
+            let before = std::mem::replace(&mut *self.part.lock(), part);
+            if before != part {
+                tracing::info!(?part, "supervisor of replica groups");
+            }
+            self.follow_shards(&tasks);
+            if stop.or(tokio::time::sleep(LEAD_PAUSE)).await.is_none() {
+                break;
+            }
+        }
+        tasks.stop_within(Duration::from_secs(2)).await;
+    }
+
+    /// One task for each shard that has replicas.
+    fn follow_shards(self: &Arc<Self>, tasks: &Tasks) {
+        let catalog = self.catalog();
+        let mut watched = self.watched.lock();
+        watched.retain(|id, stop| {
+            let stays = catalog.shards.get(id).is_some_and(|shard| !shard.replicas.is_empty());
+            if !stays {
+                stop.trigger();
+            }
+            stays
+        });
+        for shard in catalog.shards.values().filter(|shard| !shard.replicas.is_empty()) {
+            watched.entry(shard.id).or_insert_with(|| {
+                let stop = tasks.shutdown().child();
+                let (supervisor, id, own_stop) = (self.clone(), shard.id, stop.clone());
+                let start = move || Watch::new(supervisor.clone(), id).run(own_stop.clone());
+                let watching = shardline_base::restarting("shard supervisor", stop.clone(), start);
+                tasks.spawn(format!("supervisor of {}", shard.name), Policy::Isolated, watching);
+                stop
+            });
+        }
+    }
+
+    /// Whether this process is the one that acts.
+    pub fn leads(&self) -> bool {
+        self.part() == Part::Leader
+    }
+
+    fn part(&self) -> Part {
+        *self.part.lock()
+    }
+
+    /// The live lease with the smallest id leads, as a majority confirms. As long as none does nobody leads, and
+    /// whoever looked on still does.
+    fn find_part(&self, confirmed: Option<&ClusterStatus>) -> Part {
+        let mine = self.incarnation.get().and_then(|incarnation| incarnation());
+        let (Some(mine), Some(status)) = (mine, confirmed) else { return self.part().looks_on() };
+        let own = status.leases.iter().find(|lease| lease.incarnation == mine);
+        let before =
+            own.map(|own| status.leases.iter().filter(|one| one.proxy < own.proxy).count());
+        match before {
+            Some(0) => Part::Leader,
+            Some(1..=UNDERSTUDIES) => Part::Understudy,
+            Some(_) | None => Part::None,
+        }
+    }
+
+    /// The catalog of now. A copy: whoever holds the client's own keeps proxies from acknowledging
+    /// newer ones.
+    fn catalog(&self) -> Catalog {
+        Catalog::clone(&self.meta.catalog())
+    }
+
+    async fn propose(&self, change: Change) -> Result<Applied, SupervisorError> {
+        Ok(self.meta.propose(change).await?)
+    }
+
+    /// Writes something into the journal; the log has it in any case.
+    async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
+        tracing::warn!(shard = %shard.name, %kind, "{text}");
+        let cut = text.floor_char_boundary(NOTE_BYTES_MAX);
+        // What is tried again and again would push all that has led to it out of the journal.
+        let supervision = self.meta.catalog().supervision.clone();
+        let last = supervision.journal.iter().rfind(|note| note.shard == shard.id);
+        if kind == NoteKind::Refused && last.is_some_and(|note| note.text == text[..cut]) {
+            return;
+        }
+        let change = Change::NoteSupervision {
+            shard: shard.id,
+            at_unix_s: shardline_base::unix_s(),
+            kind,
+            text: text[..cut].to_owned(),
+        };
+        if let Err(error) = self.propose(change).await {
+            tracing::warn!(shard = %shard.name, %error, "the journal does not take a note");
+        }
+    }
+
+    /// Waits until every live proxy acts by an epoch or a newer one; those whose lease has ended
+    /// serve nobody. A proxy in the middle of a schema change does not say by which epoch it acts,
+    /// and that change may wait for the very server that is dead: after `patience` one that renews
+    /// its lease is taken to have the catalog, which comes the same way.
+    async fn followed(
+        &self,
+        since: Epoch,
+        limit: Duration,
+        patience: Duration,
+    ) -> Result<(), SupervisorError> {
+        let begun = Instant::now();
+        let deadline = begun + limit;
+        loop {
+            let patient = begun.elapsed() < patience;
+            let status = self.status().await?;
+            let behind: Vec<String> = status
+                .leases
+                .iter()
+                .filter(|lease| lease.admits_by.is_none_or(|epoch| epoch < since))
+                .filter(|lease| patient || lease.renewed_ms_ago.is_none_or(|ms| ms > RENEWED_MS))
+                .map(|lease| format!("{} ({})", lease.proxy, lease.registration.address))
+                .collect();
+            if status.confirmed && status.epoch >= since && behind.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                let who = behind.join(", ");
+                let seconds = limit.as_secs_f32();
+                let text =
+                    format!("proxies {who} did not follow the catalog within {seconds:.1} s");
+                return Err(SupervisorError::Refused(text));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn claim(
+        &self,
+        server: &ServerAddress,
+        premise: &Premise,
+    ) -> Result<Claim, SupervisorError> {
+        Claim::new(self.member(server), premise, &self.meta).await
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, SupervisorError> {
+        let status = self.meta.cluster_status().await;
+        status.map_err(|error| SupervisorError::Metadata(chain(&error)))
+    }
+
+    /// The record that says that no replica near its primary acknowledges, and whether it is about this primary.
+    fn distant(catalog: &Catalog, shard: &Shard) -> Option<(Epoch, bool)> {
+        let record = catalog.records.get(DISTANT)?.get(&shard.id.to_string())?;
+        Some((record.version, *record.text == *shardline_admin::server::place(&shard.primary)))
+    }
+
+    /// Whether the catalog says that no replica near this primary acknowledges.
+    fn is_distant(catalog: &Catalog, shard: &Shard) -> bool {
+        Self::distant(catalog, shard).is_some_and(|(_, of_this_primary)| of_this_primary)
+    }
+
+    /// Says that no replica near the primary acknowledges, or that one may.
+    async fn set_distant(&self, shard: &Shard, on: bool) -> Result<(), SupervisorError> {
+        let known = Self::distant(&self.catalog(), shard);
+        let (kind, name) = (DISTANT.to_owned(), shard.id.to_string());
+        let change = match (on, known) {
+            (true, Some((_, true))) | (false, None) => return Ok(()),
+            (true, known) => Change::PutRecord {
+                kind,
+                name,
+                from: known.map(|(version, _)| version),
+                text: shardline_admin::server::place(&shard.primary),
+            },
+            (false, Some((from, _))) => Change::DropRecord { kind, name, from },
+        };
+        self.propose(change).await.map(|_| ())
+    }
+
+    /// What was said of a primary before must not hold again when that one comes back.
+    async fn forget_distant(&self, shard: &Shard) -> Result<(), SupervisorError> {
+        match Self::distant(&self.catalog(), shard) {
+            Some((_, false)) => self.set_distant(shard, false).await,
+            Some((_, true)) | None => Ok(()),
+        }
+    }
+
+    fn member(&self, address: &ServerAddress) -> Member {
+        Member::new(address.clone(), self.account.clone())
+    }
+}
+
+impl From<SupervisorError> for OperationError {
+    fn from(error: SupervisorError) -> Self {
+        let text = error.to_string();
+        match error {
+            SupervisorError::Metadata(_) => Self::unavailable("metadata", text),
+            SupervisorError::Moved(_) => Self::precondition("changed_meanwhile", text)
+                .hint("ask for it again; shardline shard journal tells what has happened"),
+            SupervisorError::Member(_) => Self::unavailable("server", text),
+            SupervisorError::Refused(_) => Self::precondition("refused", text),
+        }
+    }
+}

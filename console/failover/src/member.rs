@@ -1,0 +1,314 @@
+//! One server of a replica group, over a connection of the supervisor's own: what it says. Every
+//! question has a time limit. Orders need a [`crate::claim::Claim`].
+
+use crate::{
+    SupervisorError,
+    gtid::{History, Writer},
+    look::{Answer, Replication, Seen, Status},
+};
+use mysql_async::{Conn, Row, Value, prelude::Queryable};
+use shardline_admin::{
+    dialect::Dialect,
+    error::OperationError,
+    server::{login, place},
+};
+use shardline_base::chain;
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::account::Account;
+use std::{collections::HashMap, io, time::Duration};
+
+/// How long a server may take to say how it is.
+pub const LOOK_MAX: Duration = Duration::from_millis(700);
+/// How long one order may take.
+pub(super) const ORDER_MAX: Duration = Duration::from_secs(5);
+/// Between two looks at something that is waited for.
+pub(super) const PAUSE: Duration = Duration::from_millis(5);
+/// `ER_DISK_FULL`.
+const DISK_FULL: u16 = 1021;
+/// The least time for which a commit waits for a replica: others call that for ever.
+const WAIT_MIN_MS: u64 = 3_600_000;
+
+// What follows is in MariaDB's words: see [`Dialect`].
+const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN ('Uptime', \
+     'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')";
+const REPLICATION: &str = "SHOW SLAVE STATUS";
+
+/// Why a server did not do what it was told.
+#[derive(Debug, thiserror::Error)]
+#[error("{place}: {reason}")]
+pub struct MemberError {
+    place: String,
+    pub(super) reason: String,
+}
+
+/// A server.
+pub struct Member {
+    /// Where it is.
+    pub address: ServerAddress,
+    pub(super) account: Account,
+    connection: Option<Conn>,
+    /// A connection that is lost is not made anew.
+    is_pinned: bool,
+    /// How the server of the connection speaks.
+    pub(super) dialect: Dialect,
+}
+
+impl Member {
+    /// A server that is connected to when it is asked.
+    pub fn new(address: ServerAddress, account: Account) -> Self {
+        Member { address, account, connection: None, is_pinned: false, dialect: Dialect::default() }
+    }
+
+    pub(super) fn error(&self, reason: impl std::fmt::Display) -> MemberError {
+        MemberError { place: place(&self.address), reason: reason.to_string() }
+    }
+
+    async fn connected(&mut self) -> Result<&mut Conn, mysql_async::Error> {
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None if self.is_pinned => {
+                return Err(io::Error::other("the claim on it is lost").into());
+            }
+            None => {
+                let mut connection = Conn::new(login(&self.address, &self.account)).await?;
+                let version: Option<String> = connection.query_first("SELECT VERSION()").await?;
+                self.dialect = Dialect::of(&version.unwrap_or_default());
+                connection
+            }
+        };
+        Ok(self.connection.insert(connection))
+    }
+
+    /// The number of the connection that is open, if one is.
+    pub fn connection_id(&self) -> Option<u32> {
+        self.connection.as_ref().map(Conn::id)
+    }
+
+    /// From now on it has the connection that it has, or none.
+    pub(super) fn pin(&mut self) {
+        self.is_pinned = true;
+    }
+
+    /// One question; a connection that fails is given up.
+    pub(super) async fn ask(
+        &mut self,
+        sql: &str,
+        limit: Duration,
+    ) -> Result<Vec<Row>, MemberError> {
+        let asked = async {
+            let connection = self.connected().await?;
+            connection.query::<Row, _>(sql).await
+        };
+        match tokio::time::timeout(limit, asked).await {
+            Ok(Ok(rows)) => Ok(rows),
+            Ok(Err(error)) => {
+                if !matches!(error, mysql_async::Error::Server(_)) {
+                    self.connection = None;
+                }
+                Err(self.error(chain(&error)))
+            }
+            Err(_) => {
+                self.connection = None;
+                Err(self.error(format!("no answer within {limit:?}")))
+            }
+        }
+    }
+
+    /// Connects, and so knows how it speaks.
+    pub(super) async fn connect(&mut self) -> Result<(), MemberError> {
+        if self.connection.is_some() { Ok(()) } else { self.ask("DO 0", ORDER_MAX).await.map(drop) }
+    }
+
+    /// How it is. A connection that turns out to be dead is made anew once.
+    pub async fn look(&mut self) -> Seen {
+        let had_connection = self.connection.is_some();
+        let mut answer = self.look_once().await;
+        if had_connection && matches!(answer, Answer::Gone(_)) {
+            self.connection = None;
+            answer = self.look_once().await;
+        }
+        if !matches!(answer, Answer::Status(_)) {
+            self.connection = None;
+        }
+        Seen { address: self.address.clone(), answer, near: false }
+    }
+
+    async fn look_once(&mut self) -> Answer {
+        let asked = async {
+            self.connected().await?;
+            let dialect = self.dialect;
+            let connection = self.connected().await?;
+            let state = connection.query_first::<Row, _>(dialect.state()).await?;
+            let counters = dialect.says(COUNTERS);
+            let counters = connection.query::<(String, String), _>(counters).await?;
+            let replication = connection.query_first::<Row, _>(dialect.says(REPLICATION)).await?;
+            Ok::<_, mysql_async::Error>((state, counters, replication))
+        };
+        match tokio::time::timeout(LOOK_MAX, asked).await {
+            Ok(Ok((Some(state), counters, replication))) => {
+                match status_of(self.dialect, state, counters, replication) {
+                    Some(status) => Answer::Status(Box::new(status)),
+                    None => Answer::Strange("it does not tell its state".to_owned()),
+                }
+            }
+            Ok(Ok((None, ..))) => Answer::Strange("it does not tell its state".to_owned()),
+            Ok(Err(mysql_async::Error::Server(error))) if error.code == DISK_FULL => {
+                Answer::Full(error.to_string())
+            }
+            Ok(Err(error @ mysql_async::Error::Server(_))) => Answer::Strange(chain(&error)),
+            Ok(Err(error)) => Answer::Gone(chain(&error)),
+            Err(_) => Answer::Silent(format!("no answer within {LOOK_MAX:?}")),
+        }
+    }
+
+    /// Its state now.
+    ///
+    /// # Errors
+    /// It does not tell.
+    pub async fn status(&mut self) -> Result<Status, MemberError> {
+        let seen = self.look().await;
+        match seen.answer {
+            Answer::Status(status) => Ok(*status),
+            Answer::Gone(reason)
+            | Answer::Silent(reason)
+            | Answer::Strange(reason)
+            | Answer::Full(reason) => Err(self.error(reason)),
+        }
+    }
+
+    /// Whether a question has an answer with rows.
+    ///
+    /// # Errors
+    /// There is no answer.
+    pub async fn is_busy(&mut self, sql: &str) -> Result<bool, MemberError> {
+        Ok(!self.ask(sql, ORDER_MAX).await?.is_empty())
+    }
+
+    /// All values of an answer, as text.
+    pub(super) async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MemberError> {
+        let rows = self.ask(sql, ORDER_MAX).await?.into_iter();
+        Ok(rows.map(|row| row.unwrap_raw().into_iter().map(text).collect()).collect())
+    }
+
+    /// The first value of an answer.
+    pub(super) async fn value(&mut self, sql: &str) -> Result<Option<String>, MemberError> {
+        let rows = self.ask(sql, ORDER_MAX).await?;
+        Ok(rows.into_iter().next().and_then(|mut row| row.take(0)).flatten())
+    }
+
+    /// What it says of its replication; nothing where it has none.
+    pub(super) async fn columns(&mut self, names: [&str; 2]) -> Result<[String; 2], MemberError> {
+        self.connect().await?;
+        let row = self.ask(&self.dialect.says(REPLICATION), ORDER_MAX).await?.into_iter().next();
+        let value = |name: &str| row.as_ref()?.get(&*self.dialect.says(name));
+        Ok(names.map(|name| text(value(name))))
+    }
+
+    /// Whether its log begins with its first transaction, so that an empty server can be made its
+    /// replica.
+    ///
+    /// # Errors
+    /// It does not tell.
+    pub async fn has_whole_log(&mut self) -> Result<bool, MemberError> {
+        self.connect().await?;
+        if self.dialect == Dialect::Mysql {
+            let gone = self.value("SELECT @@global.gtid_purged").await?;
+            return Ok(gone.is_none_or(|gone| gone.is_empty()));
+        }
+        let logs = self.ask("SHOW BINARY LOGS", ORDER_MAX).await?;
+        let first: Option<String> = logs.into_iter().next().and_then(|mut row| row.take(0));
+        let Some(first) = first else { return Ok(false) };
+        let sql = format!("SHOW BINLOG EVENTS IN {} LIMIT 4", quoted(&first));
+        let events = self.ask(&sql, ORDER_MAX).await?;
+        let mut lists = events.into_iter().filter_map(|mut row| {
+            let kind: String = row.take("Event_type")?;
+            let info: String = row.take("Info")?;
+            (kind == "Gtid_list").then_some(info)
+        });
+        Ok(lists.next().is_some_and(|info| info.trim() == "[]"))
+    }
+}
+
+fn status_of(
+    dialect: Dialect,
+    mut state: Row,
+    counters: Vec<(String, String)>,
+    replication: Option<Row>,
+) -> Option<Status> {
+    let counters: HashMap<String, String> =
+        counters.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+    let named = |name: &str| counters.get(&dialect.says(name));
+    let counter = |name: &str| named(name).and_then(|text| text.parse::<u64>().ok());
+    let timeout: u64 = state.take(3)?;
+    let point: String = state.take(4)?;
+    let alone: u8 = state.take(5)?;
+    Some(Status {
+        writer: Writer::parse(&state.take::<String, _>(0)?)?,
+        uptime_s: counter("uptime")?,
+        read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),
+        disk_full: state.take::<u64, _>(8)? != 0,
+        semi_sync: state.take::<u8, _>(2)? != 0,
+        waits_for_replica: timeout >= WAIT_MIN_MS && point == "AFTER_SYNC" && alone != 0,
+        acknowledging: counter("rpl_semi_sync_master_clients").unwrap_or(0) as u32,
+        // A connection goes on as it began, whatever is wanted by now.
+        acknowledges: state.take::<u8, _>(7)? != 0
+            || named("rpl_semi_sync_slave_status").is_some_and(|text| text == "ON"),
+        history: History::parse(&state.take::<String, _>(6)?)?,
+        replication: match replication {
+            Some(row) => Some(replication_of(dialect, row)?),
+            None => None,
+        },
+    })
+}
+
+fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
+    let mut text = |name: &str| text(row.take(&*dialect.says(name)));
+    let io = text("Slave_IO_Running");
+    let (io_errno, sql_errno) = (text("Last_IO_Errno"), text("Last_SQL_Errno"));
+    let (io_error, sql_error) = (text("Last_IO_Error"), text("Last_SQL_Error"));
+    let broken =
+        !["", "0"].contains(&sql_errno.as_str()) || FATAL_READ.contains(&io_errno.as_str());
+    let error = [sql_error, io_error].into_iter().find(|error| !error.is_empty());
+    Some(Replication {
+        source: format!("{}:{}", text("Master_Host"), text("Master_Port")),
+        connected: io == "Yes",
+        receiving: io != "No",
+        applying: text("Slave_SQL_Running") == "Yes",
+        by_gtid: match dialect {
+            Dialect::Mariadb => text("Using_Gtid") == "Slave_Pos",
+            Dialect::Mysql => text("Auto_Position") == "1",
+        },
+        received: History::parse(&match dialect {
+            Dialect::Mariadb => text("Gtid_IO_Pos"),
+            Dialect::Mysql => text("Retrieved_Gtid_Set"),
+        })?,
+        error,
+        broken,
+    })
+}
+
+/// A value as text; nothing for NULL.
+fn text(value: Option<Value>) -> String {
+    match value {
+        Some(Value::Bytes(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+        Some(Value::Int(number)) => number.to_string(),
+        Some(Value::UInt(number)) => number.to_string(),
+        Some(
+            Value::NULL | Value::Float(_) | Value::Double(_) | Value::Date(..) | Value::Time(..),
+        )
+        | None => String::new(),
+    }
+}
+
+/// The primary does not have what the replica asks for, as MariaDB and MySQL number it.
+const FATAL_READ: [&str; 2] = ["1236", "13114"];
+
+pub(super) fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+impl From<MemberError> for OperationError {
+    fn from(error: MemberError) -> Self {
+        SupervisorError::from(error).into()
+    }
+}

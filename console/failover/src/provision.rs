@@ -1,0 +1,280 @@
+//! Gives an empty server all that another one has, while that one works: where the log of a primary does not go back to
+//! its beginning any more. MariaDB's are dumped and loaded, MySQL's clone themselves.
+
+use crate::{
+    claim::{Claim, LOCK},
+    gtid::History,
+    member::{Member, MemberError},
+};
+use shardline_admin::{
+    dialect::Dialect,
+    error::OperationError,
+    server::{Server, place, quoted, quoted_name},
+};
+use shardline_backup::archive::{
+    dump::{LogPlace, copy_from_head, is_dumped},
+    follow::position,
+    tools::{LoginFile, Tool},
+};
+use shardline_model::catalog::ServerAddress;
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::{Duration, Instant},
+};
+
+/// Whose transaction marks a server that has only a part of a copy: a domain of MariaDB's, a server of MySQL's.
+const NO_DOMAIN: &str = "4294967294";
+const NO_SERVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
+/// How long a copy may take.
+const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
+const PACKETS: &str = "--max-allowed-packet=1G";
+/// How long a server that has cloned another one may take to be there again.
+const BACK_MAX: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Gives `target`, which is empty, all that `source` has now. What comes later it gets as a replica. It takes as long as
+/// reading all rows does.
+///
+/// # Errors
+/// A program is missing, or a server refuses something. The target is of no use then.
+pub async fn provision(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
+    let (from, to) = (place(source), place(&target.address));
+    tracing::info!(from, to, "a server gets all that another one has");
+    let server = Server::connect(&from, source, &target.account).await?;
+    mark_incomplete(&mut target).await?;
+    match target.dialect {
+        Dialect::Mariadb => load(server, source, target).await,
+        Dialect::Mysql => clone(source, target).await,
+    }
+}
+
+/// Takes from a replica all that it has but accounts: what nobody acknowledged is lost.
+///
+/// # Errors
+/// It refuses something, or the claim is lost.
+pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
+    mark_incomplete(target).await?;
+    if target.dialect == Dialect::Mysql {
+        // What it clones takes the place of everything.
+        return Ok(());
+    }
+    target.order("SET SESSION foreign_key_checks = 0").await?;
+    for name in target.texts("SHOW DATABASES").await?.into_iter().flatten() {
+        if is_dumped(&name) {
+            target.ask(&format!("DROP DATABASE {}", quoted_name(&name)), COPY_MAX).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives it a transaction that no primary has. Where its copy is broken off, it is not taken for a replica that has
+/// what its history says. What the claim does from here on is not logged.
+async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
+    if is_incomplete(&target.status().await?.history) {
+        // What still loads a copy of before.
+        target.end_clients().await?;
+    } else {
+        target.step_down().await?;
+        target.stop_replicating().await?;
+        let mark = match target.dialect {
+            Dialect::Mariadb => format!(
+                "SET SESSION gtid_domain_id = {NO_DOMAIN}; DROP DATABASE IF EXISTS _shardline_incomplete"
+            ),
+            Dialect::Mysql => format!(
+                "SET GLOBAL super_read_only = OFF; SET gtid_next = '{NO_SERVER}:1'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC"
+            ),
+        };
+        for sql in mark.split("; ") {
+            target.order(sql).await?;
+        }
+    }
+    let seconds = COPY_MAX.as_secs();
+    target.order(&format!("SET SESSION sql_log_bin = 0, SESSION wait_timeout = {seconds}")).await
+}
+
+fn is_incomplete(history: &History) -> bool {
+    let is_mark = |one: &str| one.starts_with(NO_DOMAIN) || one.starts_with(NO_SERVER);
+    history.to_string().split(',').map(str::trim).any(is_mark)
+}
+
+/// By a dump, with the accounts that there were before it.
+async fn load(
+    mut server: Server,
+    source: &ServerAddress,
+    mut target: Claim,
+) -> Result<(), OperationError> {
+    let state = "SELECT @@gtid_binlog_state";
+    let before = server.texts(state).await?.concat().concat();
+    copy_accounts(&mut server, &mut target).await?;
+    let (from, to, login) = (source.clone(), target.address.clone(), target.account.clone());
+    let all = ["--single-transaction", "--master-data=2", "--routines", "--events"];
+    let all = all.into_iter().chain(["--triggers", "--hex-blob", PACKETS, "--all-databases"]);
+    let others = server.texts("SHOW DATABASES").await?.into_iter().flatten();
+    let others = others.filter(|name| !is_dumped(name));
+    let others = others.map(|name| format!("--ignore-database={name}"));
+    let all: Vec<String> = all.map(str::to_owned).chain(others).collect();
+    // The client begins only while the claim is ours, and who takes that ends all clients.
+    let head = format!(
+        "DELIMITER //\nIF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
+         SET MESSAGE_TEXT = 'the claim on it is lost'; END IF//\nDELIMITER ;\nSET SESSION sql_log_bin = 0;\n",
+        target.connection_id().unwrap_or(0)
+    );
+    let piped = tokio::task::spawn_blocking(move || {
+        let scratch = Scratch::new(&to);
+        let from = LoginFile::write(&scratch.0.join("from"), &from, &login, Dialect::Mariadb)?;
+        let to = LoginFile::write(&scratch.0.join("to"), &to, &login, Dialect::Mariadb)?;
+        pipe(&scratch.0, &from, &to, &head, &all)
+    });
+    let broken = |error| OperationError::failed("broken", format!("a worker ended: {error}"));
+    let at = piped.await.map_err(broken)??;
+    let (file, offset) =
+        at.ok_or_else(|| Tool::Dump.failed("it does not say where the log was"))?;
+    let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
+    // Those that came while it was dumped. Where their statements come again, replicas pass over them.
+    copy_accounts(&mut server, &mut target).await?;
+    // The last of a domain is where it stands.
+    let state = History::parse(&before).map(|before| before.followed_by(&has));
+    let state = state.filter(|state| !state.is_empty()).unwrap_or(has.clone());
+    // One statement, so that it is not left between its mark and its history.
+    let (state, has) = (quoted(&state), quoted(&has));
+    let placed = format!(
+        "BEGIN NOT ATOMIC RESET MASTER; SET GLOBAL gtid_binlog_state = {state}; \
+         SET GLOBAL gtid_slave_pos = {has}; END"
+    );
+    target.ask(&placed, BACK_MAX).await?;
+    Ok(())
+}
+
+/// Copies the roles, and the accounts that the target does not have.
+async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), OperationError> {
+    let roles = "SELECT user FROM mysql.user WHERE is_role = 'Y' AND user <> 'PUBLIC' LIMIT 10000";
+    let roles: Vec<String> =
+        source.texts(roles).await?.concat().iter().map(|role| quoted(role)).collect();
+    for role in &roles {
+        // Only a role's administrator may grant it, and its creator is one.
+        target.order(&format!("CREATE OR REPLACE ROLE {role}")).await?;
+    }
+    for role in &roles {
+        for sql in source.texts(&format!("SHOW GRANTS FOR {role}")).await?.concat() {
+            target.order(&sql).await?;
+        }
+    }
+    let all = "SELECT user, host FROM mysql.user WHERE is_role = 'N' AND user <> '' LIMIT 10000";
+    let there = target.texts(all).await?;
+    for row in source.texts(all).await?.into_iter().filter(|row| !there.contains(row)) {
+        let [user, host] = row.as_slice() else { continue };
+        let name = format!("{}@{}", quoted(user), quoted(host));
+        let made = source.texts(&format!("SHOW CREATE USER {name}")).await?;
+        let grants = source.texts(&format!("SHOW GRANTS FOR {name}")).await?;
+        for sql in made.into_iter().chain(grants).flatten() {
+            target.order(&sql).await?;
+        }
+    }
+    let holders = "SELECT role, user, host, admin_option FROM mysql.roles_mapping \
+                   WHERE host <> '' LIMIT 10000";
+    for row in source.texts(holders).await? {
+        let [role, user, host, is_admin] = row.as_slice() else { continue };
+        let (role, user, host) = (quoted(role), quoted(user), quoted(host));
+        let option = if is_admin == "Y" { " WITH ADMIN OPTION" } else { "" };
+        target.order(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
+    }
+    Ok(())
+}
+
+/// By the servers' own plugin. The target is started again by whoever runs it.
+async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
+    let (name, account) = (place(&target.address), target.account.clone());
+    target.order("SET GLOBAL super_read_only = OFF").await?;
+    let donor = quoted(&place(source));
+    target.order(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
+    let secure = if account.roots.is_some() { "" } else { " REQUIRE NO SSL" };
+    let sql = format!(
+        "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{secure}",
+        quoted(&account.user),
+        quoted(&source.host),
+        source.port,
+        quoted(&account.password)
+    );
+    // It ends with the server: what has become of it is seen afterwards.
+    let cloned = target.ask(&sql, COPY_MAX).await;
+    let deadline = Instant::now() + BACK_MAX;
+    let mut member = Member::new(target.address.clone(), account.clone());
+    loop {
+        let has = member.status().await.map(|status| status.history);
+        match (has, &cloned) {
+            (Ok(has), _) if !has.is_empty() && !is_incomplete(&has) => return Ok(()),
+            (_, Err(error)) if Instant::now() >= deadline => {
+                let reason = error.to_string().replace(&account.password, "...");
+                return Err(OperationError::failed("clone", reason)
+                    .hint("both servers need the plugin mysql_clone.so"));
+            }
+            (_, Ok(_)) if Instant::now() >= deadline => {
+                return Err(OperationError::timed_out("clone", format!("{name} does not return")));
+            }
+            _ => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+/// A folder for logins and what programs say, which is gone with this value.
+struct Scratch(PathBuf);
+
+impl Scratch {
+    fn new(target: &ServerAddress) -> Self {
+        let name = format!("shardline-provision-{}-{}", std::process::id(), place(target));
+        let path = std::env::temp_dir().join(name);
+        if let Err(error) = fs::create_dir_all(&path) {
+            // What is to be written there says why.
+            tracing::warn!(path = %path.display(), %error, "no folder for logins");
+        }
+        Self(path)
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
+}
+
+/// Dumps one server into another, after the statements of `head`; where its log was, if the dump says so.
+fn pipe(
+    scratch: &Path,
+    from: &LoginFile,
+    to: &LoginFile,
+    head: &str,
+    arguments: &[String],
+) -> Result<Option<LogPlace>, OperationError> {
+    let said = |name: &str| {
+        let path = scratch.join(name);
+        let made = File::create(&path);
+        let file = made.map_err(|error| OperationError::failed("files", error.to_string()))?;
+        Ok::<_, OperationError>((path, file))
+    };
+    let ((dump_said, dump_log), (client_said, client_log)) = (said("dump")?, said("client")?);
+    let mut dump = Tool::Dump.command()?;
+    dump.arg(from.argument()).args(arguments).stdin(Stdio::null());
+    let mut dump = Tool::Dump.start(dump.stdout(Stdio::piped()).stderr(dump_log))?;
+    let mut client = Tool::Client.command()?;
+    client
+        .arg(to.argument())
+        .args(["--binary-mode", "--skip-reconnect", PACKETS])
+        .stdin(Stdio::piped());
+    let mut client = Tool::Client.start(client.stdout(Stdio::null()).stderr(client_log))?;
+    let copied = dump.stdout.take().zip(client.stdin.take()).map(|(out, mut stdin)| {
+        stdin.write_all(head.as_bytes())?;
+        copy_from_head(out, stdin)
+    });
+    let waited = |ended: io::Result<std::process::ExitStatus>, tool: Tool| {
+        ended.map_err(|error| tool.failed(&error.to_string()))
+    };
+    let (loaded, dumped) = (client.wait(), dump.wait());
+    // What the server said tells more than that nobody read on.
+    Tool::Client.ended(waited(loaded, Tool::Client)?, &client_said)?;
+    Tool::Dump.ended(waited(dumped, Tool::Dump)?, &dump_said)?;
+    let copied = copied.unwrap_or_else(|| Err(io::Error::other("a program has no output")));
+    copied.map_err(|error| Tool::Dump.failed(&error.to_string()))
+}

@@ -1,0 +1,240 @@
+//! Watches one shard: looks at its servers, steps the judgement, and does what it says.
+
+use crate::{
+    Part, Supervisor, SupervisorError,
+    claim::{Claim, Premise},
+    group::{Command, Group, Rules},
+    look::{Look, Seen},
+    member::Member,
+    rebuild::Rebuilds,
+};
+use futures_util::future::join_all;
+use shardline_admin::server::place;
+use shardline_base::Shutdown;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    change::Change,
+    id::{Epoch, ShardId},
+    supervision::{FailoverPolicy, HandoverKind, NoteKind},
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// Between two looks.
+const LOOK_PAUSE: Duration = Duration::from_millis(200);
+/// Who has not looked for so long has missed something.
+const BLIND_MAX: Duration = Duration::from_secs(5);
+
+/// One shard under watch.
+pub(super) struct Watch {
+    pub(super) supervisor: Arc<Supervisor>,
+    shard: ShardId,
+    pub(super) group: Group,
+    /// The primary first.
+    members: Vec<Member>,
+    last: Option<Look>,
+    rebuilds: Rebuilds,
+}
+
+impl Watch {
+    pub(super) fn new(supervisor: Arc<Supervisor>, shard: ShardId) -> Self {
+        let group = Group::new(Rules::default());
+        Watch {
+            supervisor,
+            shard,
+            group,
+            members: Vec::new(),
+            last: None,
+            rebuilds: Rebuilds::default(),
+        }
+    }
+
+    /// Watches until it is told to stop.
+    pub(super) async fn run(mut self, stop: Shutdown) {
+        let mut looked = Instant::now();
+        loop {
+            let turn = async {
+                let is_seeing = looked.elapsed() < BLIND_MAX;
+                if !is_seeing || self.supervisor.part() == Part::None {
+                    // Things have happened that we have not seen.
+                    self.group = Group::new(Rules::default());
+                }
+                match self.supervisor.part() {
+                    Part::Leader => self.tick(None).await,
+                    Part::Understudy => self.observe().await,
+                    Part::None => {}
+                }
+                looked = Instant::now();
+                tokio::time::sleep(LOOK_PAUSE).await;
+            };
+            if stop.or(turn).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// One look, so that this process knows the servers if it has to lead.
+    async fn observe(&mut self) {
+        let catalog = self.supervisor.catalog();
+        let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
+        let look = self.look(&catalog, &shard).await;
+        self.group.remember(Instant::now(), &look);
+    }
+
+    /// One look, and what follows.
+    pub(super) async fn tick(&mut self, policy: Option<FailoverPolicy>) {
+        let catalog = self.supervisor.catalog();
+        let shard = catalog.shards.get(&self.shard).filter(|shard| !shard.replicas.is_empty());
+        let Some(shard) = shard.cloned() else { return };
+        let look = self.look(&catalog, &shard).await;
+        let policy = policy.unwrap_or(catalog.supervision.policy);
+        let handover = catalog.handovers.get(&self.shard).copied();
+        let commands = self.group.step(Instant::now(), &look, handover, policy);
+        self.last = Some(look);
+        for command in commands {
+            // What was looked at may have been changed meanwhile.
+            let now = self.supervisor.catalog();
+            let same = now.shards.get(&self.shard) == Some(&shard)
+                && now.handovers.get(&self.shard).copied() == handover;
+            if !same {
+                return;
+            }
+            if let Err(error) = self.obey(&shard, handover.map(|one| one.since), &command).await {
+                tracing::warn!(shard = %shard.name, ?command, %error, "left to the next look");
+            }
+        }
+    }
+
+    /// Whether the primary took writes at the last look, or why not.
+    pub(super) fn serves(&self) -> Result<(), String> {
+        let Some(look) = &self.last else { return Err("nobody has looked".to_owned()) };
+        match look.primary.status() {
+            None => Err(look.primary.trouble().unwrap_or_default().to_owned()),
+            Some(status) if status.read_only => Err("its primary is read-only".to_owned()),
+            Some(status) if !status.semi_sync => Err("its primary does not wait".to_owned()),
+            Some(status) if status.acknowledging == 0 => Err("no replica acknowledges".to_owned()),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Replicas first, so that none is taken for ahead of its primary.
+    async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> Look {
+        let wanted = || std::iter::once(&shard.primary).chain(&shard.replicas);
+        let same = self.members.iter().map(|member| &member.address).eq(wanted());
+        if !same {
+            let mut old = std::mem::take(&mut self.members);
+            for address in wanted() {
+                let known = old.iter().position(|member| member.address == *address);
+                let member = known.map(|at| old.swap_remove(at));
+                self.members.push(member.unwrap_or_else(|| self.supervisor.member(address)));
+            }
+        }
+        let (primary, replicas) = self.members.split_at_mut(1);
+        let mut replicas = join_all(replicas.iter_mut().map(Member::look)).await;
+        let primary = primary[0].look().await;
+        let zone = |address: &ServerAddress| catalog.zone_of(&address.host, address.port);
+        let own = zone(&shard.primary);
+        if own.is_some() && shard.replicas.iter().any(|replica| zone(replica) != own) {
+            replicas.iter_mut().for_each(|seen| seen.near = zone(&seen.address) == own);
+        }
+        let distant = Supervisor::is_distant(catalog, shard);
+        Look { primary, replicas, distant }
+    }
+
+    /// Claims a server that is still what it was at the last look.
+    pub(super) async fn claim(
+        &self,
+        server: &ServerAddress,
+        premise: &Premise,
+    ) -> Result<Claim, SupervisorError> {
+        let mut claim = self.supervisor.claim(server, premise).await?;
+        let now = claim.status().await?;
+        let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
+        let seen = all.find(|seen| seen.address == *server).and_then(Seen::status);
+        match seen.is_some_and(|seen| seen.has_part_of(&now)) {
+            true => Ok(claim),
+            false => {
+                Err(SupervisorError::Moved(format!("{} has changed meanwhile", place(server))))
+            }
+        }
+    }
+
+    async fn obey(
+        &mut self,
+        shard: &Arc<Shard>,
+        handover: Option<Epoch>,
+        command: &Command,
+    ) -> Result<(), SupervisorError> {
+        let premise = Premise::new(shard, handover);
+        match command {
+            Command::Follow(replica, _)
+            | Command::Listen(replica)
+            | Command::Acknowledge(replica, _)
+            | Command::Rebuild(replica, _)
+                if self.rebuilds.is_busy(replica) => {}
+            Command::Note(kind, text) => self.supervisor.note(shard, *kind, text).await,
+            Command::Lead => {
+                self.claim(&shard.primary, &premise).await?.lead().await?;
+                tracing::info!(shard = %shard.name, "the primary takes writes");
+            }
+            Command::Follow(replica, acknowledges) => {
+                self.claim(replica, &premise).await?.follow(&shard.primary, *acknowledges).await?;
+                let (replica, source) = (place(replica), place(&shard.primary));
+                tracing::info!(shard = %shard.name, replica, source, "a replica follows");
+            }
+            Command::Listen(replica) => {
+                let mut claim = self.claim(replica, &premise).await?;
+                claim.order_of_its_own("START SLAVE IO_THREAD").await?;
+                tracing::info!(shard = %shard.name, replica = place(replica), "a replica listens again");
+            }
+            Command::Acknowledge(replica, on) => {
+                self.claim(replica, &premise).await?.acknowledge(*on).await?;
+            }
+            Command::SetDistant(on) => {
+                self.supervisor.set_distant(shard, *on).await?;
+                let text = match on {
+                    true => "only replicas in other zones than the primary's acknowledge",
+                    false => "replicas in the primary's own zone may acknowledge",
+                };
+                self.supervisor.note(shard, NoteKind::Done, text).await;
+            }
+            Command::Rebuild(replica, why) => {
+                if self.rebuilds.is_due(replica) {
+                    let claim = self.claim(replica, &premise).await?;
+                    self.rebuilds.begin(&self.supervisor, shard, claim, why).await;
+                }
+            }
+            Command::BeginFailover(reason) => {
+                let (id, primary) = (shard.id, shard.primary.clone());
+                let kind = HandoverKind::Failover;
+                let change = Change::BeginHandover { shard: id, primary, kind };
+                let begun = Instant::now();
+                match self.supervisor.propose(change).await {
+                    Ok(applied) => self.promote(shard, applied.epoch, begun).await,
+                    Err(error) => {
+                        let text = format!("no failover ({reason}): {error}");
+                        self.supervisor.note(shard, NoteKind::Refused, &text).await;
+                    }
+                }
+            }
+            Command::Promote => {
+                if let Some(since) = handover {
+                    self.promote(shard, since, Instant::now()).await;
+                }
+            }
+            Command::EndHandover => {
+                if let Some(since) = handover {
+                    self.supervisor.propose(Change::EndHandover { shard: shard.id, since }).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The last look, for whoever decides on it once more.
+    pub(super) fn last(&self) -> Option<&Look> {
+        self.last.as_ref()
+    }
+}

@@ -1,0 +1,95 @@
+//! Certificates of a cluster: one authority, and what it signs for each machine.
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+use serde::{Deserialize, Serialize};
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::chain;
+
+/// The name of every cluster's authority.
+const AUTHORITY: &str = "Shardline authority";
+
+/// What signs the certificates of a cluster, as PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Authority {
+    /// Its own certificate, which is no secret.
+    pub certificate: String,
+    /// Its key.
+    pub key: String,
+}
+
+/// A certificate and its key, as PEM.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Signed {
+    /// The certificate.
+    pub certificate: String,
+    /// Its key.
+    pub key: String,
+}
+
+impl Authority {
+    /// A new one.
+    ///
+    /// # Errors
+    /// There is no randomness for a key.
+    pub fn generate() -> Result<Self, Failure> {
+        let make = || {
+            let key = KeyPair::generate()?;
+            let certificate = Self::parameters()?.self_signed(&key)?.pem();
+            Ok(Self { certificate, key: key.serialize_pem() })
+        };
+        make().map_err(failed)
+    }
+
+    /// A certificate for a machine that is reached by these names and addresses, the first of which it is
+    /// called by. It is good for servers and for clients.
+    ///
+    /// # Errors
+    /// The key is none, or a name cannot be in a certificate.
+    pub fn sign(&self, names: &[String]) -> Result<Signed, Failure> {
+        let make = || {
+            // An issuer is known by its name and its key, which are all that is taken of these parameters.
+            let issuer = Issuer::new(Self::parameters()?, KeyPair::from_pem(&self.key)?);
+            let mut params = CertificateParams::new(names)?;
+            let name = names.first().map_or("localhost", String::as_str);
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.extended_key_usages =
+                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            // Strict verifiers (`openssl verify -x509_strict`, Python 3.13) require it.
+            params.use_authority_key_identifier_extension = true;
+            let key = KeyPair::generate()?;
+            let certificate = params.signed_by(&key, &issuer)?.pem();
+            Ok(Signed { certificate, key: key.serialize_pem() })
+        };
+        make().map_err(failed)
+    }
+
+    fn parameters() -> Result<CertificateParams, rcgen::Error> {
+        let mut params = CertificateParams::new(Vec::new())?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.distinguished_name.push(DnType::CommonName, AUTHORITY);
+        Ok(params)
+    }
+}
+
+fn failed(error: rcgen::Error) -> Failure {
+    Failure::new(Reason::Failed, format!("making a certificate: {}", chain(&error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use data_encoding::BASE64;
+
+    #[test]
+    fn a_certificate_has_an_authority_key_identifier() {
+        let signed = Authority::generate().unwrap().sign(&["db1".to_owned()]).unwrap();
+        let lines = signed.certificate.lines().filter(|line| !line.starts_with('-'));
+        let der = BASE64.decode(lines.collect::<String>().as_bytes()).unwrap();
+        let oid_2_5_29_35 = [0x06, 0x03, 0x55, 0x1d, 0x23];
+        assert!(der.windows(5).any(|bytes| bytes == oid_2_5_29_35));
+    }
+}

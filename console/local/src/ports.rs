@@ -1,0 +1,237 @@
+//! Loopback ports: which one to use, and who holds one that is taken.
+
+use shardline_admin::exit::{Failure, Reason};
+use shardline_base::chain;
+use std::{
+    collections::BTreeMap,
+    fmt,
+    fs::{self, File, TryLockError},
+    io::ErrorKind,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    path::Path,
+};
+
+/// How many ports after the wanted one are tried when it is taken and not pinned.
+const PORTS_TRIED_MAX: u16 = 100;
+
+/// A port that someone would like to have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WantedPort {
+    /// The first choice.
+    pub port: u16,
+    /// True when the user named it: then no other will do.
+    pub pinned: bool,
+}
+
+impl WantedPort {
+    /// The user's choice, or a default that gives way when it is taken.
+    pub fn new(chosen: Option<u16>, default: u16) -> Self {
+        Self { port: chosen.unwrap_or(default), pinned: chosen.is_some() }
+    }
+}
+
+/// The process that listens on a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// Its process id.
+    pub pid: u32,
+    /// Its name, as the kernel knows it.
+    pub name: String,
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (pid {})", self.name, self.pid)
+    }
+}
+
+/// Why no port could be had.
+#[derive(Debug, thiserror::Error)]
+pub enum PortError {
+    /// The pinned port is taken.
+    #[error("port {port} is taken by {}", holder_text(.holder.as_ref()))]
+    Taken {
+        /// The port.
+        port: u16,
+        /// Who has it, when the kernel lets us see.
+        holder: Option<Holder>,
+    },
+    /// The pinned port cannot be bound for another reason.
+    #[error("cannot listen on 127.0.0.1:{port}")]
+    Bind {
+        /// The port.
+        port: u16,
+        /// What the kernel said.
+        #[source]
+        source: std::io::Error,
+    },
+    /// Every port that was tried is taken.
+    #[error("no free port in {first}..{last}; the first is taken by {}", holder_text(.holder.as_ref()))]
+    NoneFree {
+        /// First port tried.
+        first: u16,
+        /// Last port tried.
+        last: u16,
+        /// Who has the first.
+        holder: Option<Holder>,
+    },
+}
+
+fn holder_text(holder: Option<&Holder>) -> String {
+    holder.map_or_else(|| "a process of another user".to_owned(), Holder::to_string)
+}
+
+/// The ports of a cluster, held from when they are chosen until it ends: no other cluster of
+/// this user chooses one of them, not even while the server behind it is restarted.
+#[derive(Debug, Default)]
+pub struct HeldPorts {
+    /// With the locks that say so to other processes; without one, a clash is found when the port is bound.
+    held: BTreeMap<u16, Option<File>>,
+}
+
+impl HeldPorts {
+    /// Chooses a loopback port that is free, and holds it. A pinned one is taken even if another
+    /// cluster holds it, as long as nobody listens there.
+    ///
+    /// # Errors
+    /// Somebody listens on a pinned port, or on all that were tried.
+    pub fn choose(&mut self, wanted: WantedPort) -> Result<u16, PortError> {
+        let last = wanted.port.saturating_add(PORTS_TRIED_MAX);
+        for port in wanted.port..=last {
+            if let Some(lock) = self.lock(port, wanted.pinned) {
+                match TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))) {
+                    Ok(_) => {
+                        self.held.insert(port, lock);
+                        return Ok(port);
+                    }
+                    Err(source) if wanted.pinned && source.kind() != ErrorKind::AddrInUse => {
+                        return Err(PortError::Bind { port, source });
+                    }
+                    Err(_) => {}
+                }
+            }
+            if wanted.pinned {
+                return Err(PortError::Taken { port, holder: holder(port) });
+            }
+        }
+        Err(PortError::NoneFree { first: wanted.port, last, holder: holder(wanted.port) })
+    }
+
+    /// Gives a port back.
+    pub fn release(&mut self, port: u16) {
+        self.held.remove(&port);
+    }
+
+    /// The lock of a port; nothing when this cluster or, unless it is pinned, another one holds it.
+    fn lock(&self, port: u16, pinned: bool) -> Option<Option<File>> {
+        if self.held.contains_key(&port) {
+            return None;
+        }
+        let user = rustix::process::geteuid().as_raw();
+        let folder = std::env::temp_dir().join(format!("shardline-ports-{user}"));
+        let opened = fs::create_dir_all(&folder).and_then(|()| {
+            let mut options = File::options();
+            options.create(true).truncate(false).write(true).open(folder.join(port.to_string()))
+        });
+        let Ok(file) = opened else { return Some(None) };
+        match file.try_lock() {
+            Ok(()) => Some(Some(file)),
+            Err(TryLockError::WouldBlock) if !pinned => None,
+            Err(_) => Some(None),
+        }
+    }
+}
+
+/// Who listens on a TCP port of this machine, as far as `/proc` shows it to this user.
+pub fn holder(port: u16) -> Option<Holder> {
+    let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .iter()
+        .filter_map(|table| fs::read_to_string(table).ok())
+        .flat_map(|table| listening_inodes(&table, port))
+        .collect();
+    if inodes.is_empty() {
+        return None;
+    }
+    let targets: Vec<String> = inodes.iter().map(|inode| format!("socket:[{inode}]")).collect();
+    processes().find(|process| has_open(&process.0, &targets)).map(|(path, pid)| Holder {
+        pid,
+        name: fs::read_to_string(path.join("comm"))
+            .map_or_else(|_| "unknown".to_owned(), |name| name.trim().to_owned()),
+    })
+}
+
+/// Socket inodes in state LISTEN on a port, from the text of `/proc/net/tcp`.
+fn listening_inodes(table: &str, port: u16) -> Vec<String> {
+    const LISTEN: &str = "0A";
+    let suffix = format!(":{port:04X}");
+    table
+        .lines()
+        .skip(1)
+        .filter_map(|line| {
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let (local, state, inode) = (fields.get(1)?, fields.get(3)?, fields.get(9)?);
+            (local.ends_with(&suffix) && *state == LISTEN).then(|| (*inode).to_owned())
+        })
+        .collect()
+}
+
+/// Folders of all processes in `/proc`, with their ids.
+pub fn processes() -> impl Iterator<Item = (std::path::PathBuf, u32)> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        Some((entry.path(), pid))
+    })
+}
+
+fn has_open(process: &Path, targets: &[String]) -> bool {
+    fs::read_dir(process.join("fd")).into_iter().flatten().flatten().any(|entry| {
+        fs::read_link(entry.path())
+            .is_ok_and(|link| targets.iter().any(|target| link.as_os_str() == target.as_str()))
+    })
+}
+
+impl From<PortError> for Failure {
+    fn from(error: PortError) -> Self {
+        Self::new(Reason::Failed, chain(&error))
+            .hint("stop that process, or choose another port with --sql-port or --console-port")
+    }
+}
+
+/// Default port of the first local server.
+pub const SHARD_PORT: u16 = 4311;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_the_listener_in_the_kernels_table() {
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
+            0: 0100007F:10D2 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4242 1 0 100 0\n\
+            1: 0100007F:10D2 0100007F:8888 01 00000000:00000000 00:00000000 00000000     0        0 4243 1 0 100 0\n";
+        assert_eq!(listening_inodes(table, 4306), ["4242"]);
+        assert!(listening_inodes(table, 4307).is_empty());
+    }
+
+    #[test]
+    fn a_pinned_port_that_is_taken_names_this_process() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
+        let port = listener.local_addr().expect("address").port();
+        let error =
+            HeldPorts::default().choose(WantedPort { port, pinned: true }).expect_err("taken");
+        let PortError::Taken { holder: Some(holder), .. } = error else { panic!("{error}") };
+        assert_eq!(holder.pid, std::process::id());
+    }
+
+    #[test]
+    fn a_port_is_held_until_it_is_released() {
+        let wanted = |port| WantedPort { port, pinned: false };
+        let (mut one, mut other) = (HeldPorts::default(), HeldPorts::default());
+        let port = one.choose(wanted(21_311)).expect("free");
+        let next = one.choose(wanted(port)).expect("free");
+        assert!(next > port);
+        assert!(other.choose(wanted(port)).expect("free") > next);
+        one.release(port);
+        assert_eq!(other.choose(wanted(port)).expect("free"), port);
+    }
+}

@@ -1,0 +1,168 @@
+//! More servers of shards of this machine: one is added, taken away, or made anew, while the
+//! others run.
+
+use crate::{
+    directory::{FolderState, LocalReplica, LocalServer, first_server_port},
+    servers::{LocalShards, Servers, failed, prepare_folders},
+};
+use shardline_admin::error::OperationError;
+use shardline_model::catalog::ServerAddress;
+
+/// The most replicas of a shard on this machine.
+const LOCAL_REPLICAS_MAX: usize = 4;
+/// How often a server that is made anew is begun with, where it ends while it starts.
+const REBUILDS_MAX: u32 = 5;
+
+impl LocalShards {
+    /// Whether this process runs the server at an address.
+    pub fn runs(&self, address: &ServerAddress) -> bool {
+        self.state().is_ok_and(|state| named(&state, address).is_some())
+    }
+
+    /// Whether this process runs the first server of a shard.
+    pub fn runs_shard(&self, shard: &str) -> bool {
+        let is_it = |state: FolderState| state.shards.iter().any(|one| one.name == shard);
+        self.state().is_ok_and(is_it)
+    }
+
+    /// Stops a server, throws away what it has, and starts it as it was when it was new.
+    ///
+    /// # Errors
+    /// Its folder cannot be made, or it does not start.
+    pub async fn rebuild(&self, address: &ServerAddress) -> Result<(), OperationError> {
+        let mut servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        let server = named(&state, address).and_then(|server| state.renumber(&server.name));
+        let server = server.ok_or_else(|| {
+            OperationError::failed("local", "this process does not run that server")
+        })?;
+        self.folder.save(&state).map_err(failed)?;
+        servers.stop_one(&server.name).await;
+        let mut tries = 1;
+        loop {
+            self.remove_files(&server.name)?;
+            match self.start(&mut servers, &server).await {
+                // Nobody else would start it again.
+                Err(error) if tries < REBUILDS_MAX => {
+                    tracing::warn!(server = %server.name, error = error.message, "made anew once more");
+                    tries += 1;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Starts one more server of a shard. From now on all servers of the shard begin as those of a
+    /// group do.
+    ///
+    /// # Errors
+    /// The shard is not run here, there is no free port, or the server does not start.
+    pub async fn add_replica(&self, shard: &str) -> Result<ServerAddress, OperationError> {
+        let mut servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        let server_id = state.free_server_id();
+        let at = state.shards.iter().position(|one| one.name == shard).ok_or_else(|| {
+            let message = format!("this process does not run the servers of shard {shard}");
+            OperationError::precondition("not_local", message)
+        })?;
+        let replicas = &state.shards[at].replicas;
+        if replicas.len() >= LOCAL_REPLICAS_MAX {
+            let message = format!("a shard has {LOCAL_REPLICAS_MAX} replicas on a machine at most");
+            return Err(OperationError::precondition("limit", message));
+        }
+        let name = (1..)
+            .map(|number| format!("{shard}-r{number}"))
+            .find(|name| replicas.iter().all(|replica| replica.name != *name))
+            .unwrap_or_default();
+        let port = self.free_port(first_server_port(&state))?;
+        let replica = LocalReplica { name: name.clone(), port, server_id, unsown: true };
+        state.shards[at].replicas.push(replica);
+        self.folder.save(&state).map_err(failed)?;
+        let server = LocalServer { name: name.clone(), port, server_id, replicated: true };
+        if let Err(error) = self.start(&mut servers, &server).await {
+            self.held().release(port);
+            state.shards[at].replicas.retain(|replica| replica.name != name);
+            self.folder.save(&state).map_err(failed)?;
+            self.remove_files(&name)?;
+            return Err(error);
+        }
+        Ok(Self::address(&servers, &name, port))
+    }
+
+    /// The catalog has the replica at an address, or not any more.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub async fn set_replica_sown(
+        &self,
+        address: &ServerAddress,
+        sown: bool,
+    ) -> Result<(), OperationError> {
+        let servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        let Some(server) = named(&state, address) else { return Ok(()) };
+        for shard in &mut state.shards {
+            let Some(replica) = shard.replicas.iter_mut().find(|one| one.name == server.name)
+            else {
+                continue;
+            };
+            replica.unsown = !sown;
+            for one in shard.servers(0) {
+                servers.set_replicated(&one.name, true);
+            }
+        }
+        self.folder.save(&state).map_err(failed)
+    }
+
+    /// Stops a replica that the catalog does not have any more, and removes what it leaves. A shard's
+    /// first server stays in the folder's list for as long as the shard does: it is refused.
+    ///
+    /// # Errors
+    /// It is the first server, or the folder cannot be written.
+    pub async fn remove_replica(&self, address: &ServerAddress) -> Result<(), OperationError> {
+        let mut servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        let Some(server) = named(&state, address) else { return Ok(()) };
+        servers.stop_one(&server.name).await;
+        self.held().release(server.port);
+        for shard in &mut state.shards {
+            let before = shard.replicas.len();
+            shard.replicas.retain(|replica| replica.name != server.name);
+            if shard.replicas.is_empty() && before > 0 {
+                servers.set_replicated(&shard.name, false);
+            }
+        }
+        self.folder.save(&state).map_err(failed)?;
+        self.remove_files(&server.name)
+    }
+
+    /// Whether a server is the one that its shard is named for.
+    pub fn is_first(&self, address: &ServerAddress) -> bool {
+        let Ok(state) = self.state() else { return false };
+        named(&state, address)
+            .is_some_and(|server| state.shards.iter().any(|shard| shard.name == server.name))
+    }
+
+    async fn start(
+        &self,
+        servers: &mut Servers,
+        server: &LocalServer,
+    ) -> Result<(), OperationError> {
+        let (programs, account) = servers.made_with();
+        let one = std::slice::from_ref(server);
+        prepare_folders(&self.folder, one, &programs, &account).await.map_err(failed)?;
+        servers.start_one(&self.folder, server);
+        if let Err(failure) = servers.one_ready(&server.name).await {
+            servers.stop_one(&server.name).await;
+            return Err(failed(failure));
+        }
+        Ok(())
+    }
+}
+
+/// The server at an address, known by its socket.
+fn named(state: &FolderState, address: &ServerAddress) -> Option<LocalServer> {
+    let socket = std::path::Path::new(address.socket.as_deref()?);
+    let name = socket.file_stem()?.to_string_lossy().into_owned();
+    state.servers().into_iter().find(|server| server.name == name && server.port == address.port)
+}

@@ -1,0 +1,405 @@
+//! The shards' servers of a local cluster: made from one template, started together, each
+//! watched over until the end. More can be started, and single ones stopped, while the others run.
+
+use crate::{
+    Account, Programs, ServerSettings, ServerState, Spawner, Supervisor, Template,
+    account::LOOPBACK,
+    directory::{BACKUPS, Folder, FolderState, LocalServer, LocalShard, first_server_port},
+    leftover,
+    ports::{HeldPorts, WantedPort},
+    settings::ServerTuning,
+};
+use shardline_admin::{
+    error::OperationError,
+    exit::{Failure, Reason},
+};
+use shardline_base::{Policy, Shutdown, Tasks};
+use shardline_model::catalog::ServerAddress;
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::{Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
+use tokio::sync::{Mutex, watch};
+
+/// Longer than a supervisor takes to stop or kill its server.
+const STOP_LIMIT: Duration = Duration::from_secs(25);
+/// The most shards that one machine runs.
+const LOCAL_SHARDS_MAX: usize = 64;
+
+/// The running servers.
+pub struct Servers {
+    tasks: Tasks,
+    /// What the servers are started with.
+    programs: Programs,
+    account: Account,
+    tuning: ServerTuning,
+    spawner: Spawner,
+    sockets: PathBuf,
+    running: BTreeMap<String, Running>,
+}
+
+/// One of them.
+struct Running {
+    state: watch::Receiver<ServerState>,
+    replicated: watch::Sender<bool>,
+    stop: Shutdown,
+}
+
+/// Ends servers that an earlier run left on the folder's data, so that their ports and
+/// files are free.
+pub async fn end_leftovers(folder: &Folder, state: &FolderState) -> Result<(), Failure> {
+    for server in state.servers() {
+        for pid in leftover::end_all(&folder.shard_data(&server.name)).await? {
+            tracing::warn!(server = %server.name, pid, "ended a server left by an earlier run");
+        }
+    }
+    Ok(())
+}
+
+impl Servers {
+    /// Makes data folders that are missing and starts all servers.
+    pub async fn start(
+        folder: &Folder,
+        state: &FolderState,
+        programs: &Programs,
+        account: &Account,
+        tuning: &ServerTuning,
+    ) -> Result<Self, Failure> {
+        prepare_folders(folder, &state.servers(), programs, account).await?;
+        let helper = std::env::current_exe()
+            .map_err(|error| Failure::new(Reason::Failed, format!("who am I: {error}")))?;
+        let spawner =
+            Spawner::start(helper).map_err(|error| Failure::new(Reason::Failed, error))?;
+        let mut servers = Self {
+            tasks: Tasks::new("servers", &Shutdown::new()),
+            programs: programs.clone(),
+            account: account.clone(),
+            tuning: tuning.clone(),
+            spawner,
+            sockets: folder.socket_folder(state)?,
+            running: BTreeMap::new(),
+        };
+        for server in state.servers() {
+            servers.start_one(folder, &server);
+        }
+        Ok(servers)
+    }
+
+    /// Starts one server; its data folder is there.
+    pub(super) fn start_one(&mut self, folder: &Folder, server: &LocalServer) {
+        let (replicated, is_replicated) = watch::channel(server.replicated);
+        let supervisor = Supervisor {
+            name: server.name.clone(),
+            settings: ServerSettings {
+                data_dir: folder.shard_data(&server.name),
+                socket: self.socket(&server.name),
+                listen: SocketAddr::from((Ipv4Addr::LOCALHOST, server.port)),
+                error_log: folder.path("shards").join(&server.name).join("error.log"),
+                server_id: server.server_id,
+                replicated: server.replicated,
+                tuning: self.tuning.clone(),
+            },
+            replicated: is_replicated,
+            programs: self.programs.clone(),
+            account: self.account.clone(),
+            spawner: self.spawner.clone(),
+        };
+        let (sender, receiver) = watch::channel(ServerState::Starting);
+        let stop = self.tasks.shutdown().child();
+        let running = Running { state: receiver, replicated, stop: stop.clone() };
+        self.running.insert(server.name.clone(), running);
+        self.tasks.spawn(format!("server {}", server.name), Policy::Isolated, async move {
+            if let Err(error) = supervisor.run(stop, sender.clone()).await {
+                let reason = shardline_base::chain(&error);
+                sender.send_replace(ServerState::Down { reason });
+            }
+        });
+    }
+
+    fn socket(&self, name: &str) -> PathBuf {
+        self.sockets.join(format!("{name}.sock"))
+    }
+
+    /// Waits until every server answers, or one has failed to start.
+    pub async fn ready(&mut self) -> Result<(), Failure> {
+        for (name, running) in &mut self.running {
+            answering(name, running).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for one of them.
+    pub(super) async fn one_ready(&mut self, name: &str) -> Result<(), Failure> {
+        match self.running.get_mut(name) {
+            Some(running) => answering(name, running).await,
+            None => Err(Failure::new(Reason::Failed, format!("server {name} was not started"))),
+        }
+    }
+
+    /// Whether a server begins as one of a group the next time it is started.
+    pub(super) fn set_replicated(&self, name: &str, replicated: bool) {
+        if let Some(running) = self.running.get(name) {
+            running.replicated.send_replace(replicated);
+        }
+    }
+
+    /// The programs, and the account that all servers have.
+    pub(super) fn made_with(&self) -> (Programs, Account) {
+        (self.programs.clone(), self.account.clone())
+    }
+
+    /// Stops all servers in order and waits.
+    pub async fn stop(&self) {
+        self.tasks.stop_within(STOP_LIMIT).await;
+    }
+
+    /// Stops one server and waits.
+    pub(super) async fn stop_one(&mut self, name: &str) {
+        let Some(mut running) = self.running.remove(name) else { return };
+        running.stop.trigger();
+        let stopped = running.state.wait_for(|state| *state == ServerState::Stopped);
+        if tokio::time::timeout(STOP_LIMIT, stopped).await.is_err() {
+            tracing::error!(server = name, "a server does not stop");
+        }
+    }
+}
+
+/// Waits until a server answers, or has failed to start.
+async fn answering(name: &str, running: &mut Running) -> Result<(), Failure> {
+    let decided = running.state.wait_for(|state| *state != ServerState::Starting).await;
+    match decided.map(|state| state.clone()) {
+        Ok(ServerState::Running { .. }) => Ok(()),
+        Ok(ServerState::Down { reason }) => Err(Failure::new(Reason::Failed, reason)),
+        _ => Err(Failure::new(Reason::Failed, format!("server {name} was stopped"))),
+    }
+}
+
+/// The servers together with the folder that remembers them: shards that come and go.
+pub struct LocalShards {
+    pub(crate) folder: Folder,
+    pub(crate) servers: Mutex<Servers>,
+    held: parking_lot::Mutex<HeldPorts>,
+    /// The server program.
+    pub program: PathBuf,
+}
+
+impl LocalShards {
+    /// The running servers of a folder, and the ports of the whole cluster.
+    pub fn new(folder: Folder, servers: Servers, held: HeldPorts) -> Self {
+        let program = servers.programs.server.clone();
+        Self { folder, servers: Mutex::new(servers), held: held.into(), program }
+    }
+
+    /// Where backups go when nobody names a place: what removes a cluster leaves them.
+    pub fn backups(&self) -> PathBuf {
+        self.folder.path(BACKUPS)
+    }
+
+    /// Waits until every server answers, or one has failed to start.
+    ///
+    /// # Errors
+    /// Which one, and why.
+    pub async fn ready(&self) -> Result<(), Failure> {
+        self.servers.lock().await.ready().await
+    }
+
+    /// Stops all servers in order and waits.
+    pub async fn stop(&self) {
+        self.servers.lock().await.stop().await;
+    }
+
+    /// Starts the server of a new shard, unless it runs; the folder remembers it from before.
+    ///
+    /// # Errors
+    /// The name is no good, there is no free port, or the server does not start.
+    pub async fn add(&self, name: &str) -> Result<ServerAddress, OperationError> {
+        let good = |one: char| one.is_ascii_alphanumeric() || one == '-' || one == '_';
+        if name.is_empty() || name.len() > 32 || !name.chars().all(good) {
+            return Err(OperationError::usage(
+                "the name of a local shard has 1 to 32 letters, digits, - or _",
+            ));
+        }
+        let mut servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        let known = state.shards.iter().position(|shard| shard.name == name);
+        if let Some(known) = known.filter(|_| servers.running.contains_key(name)) {
+            let shard = &state.shards[known];
+            return Ok(Self::address(&servers, &shard.name, shard.port));
+        }
+        let at = match known {
+            Some(known) => known,
+            None => Self::new_shard(&mut state, name)?,
+        };
+        if state.shards[at].unsown {
+            // Nobody knows its port yet, so any will do.
+            state.shards[at].port = self.free_port(state.shards[at].port)?;
+            self.folder.save(&state).map_err(failed)?;
+        }
+        let shard = state.shards[at].clone();
+        let (programs, account) = (servers.programs.clone(), servers.account.clone());
+        let all = shard.servers(0);
+        prepare_folders(&self.folder, &all, &programs, &account).await.map_err(failed)?;
+        for server in &all {
+            servers.start_one(&self.folder, server);
+        }
+        if let Err(failure) = servers.ready().await {
+            servers.stop_one(name).await;
+            self.held().release(shard.port);
+            return Err(failed(failure));
+        }
+        Ok(Self::address(&servers, &shard.name, shard.port))
+    }
+
+    /// Notes a shard that is not there yet; its place.
+    fn new_shard(state: &mut FolderState, name: &str) -> Result<usize, OperationError> {
+        if state.shards.len() >= LOCAL_SHARDS_MAX {
+            let message = format!("this machine runs {LOCAL_SHARDS_MAX} shards at most");
+            return Err(OperationError::precondition("limit", message));
+        }
+        let server_id = state.free_server_id();
+        let (port, replicas) = (first_server_port(state), Vec::new());
+        let name = name.to_owned();
+        let computes = false;
+        state.shards.push(LocalShard { name, port, server_id, unsown: true, replicas, computes });
+        Ok(state.shards.len() - 1)
+    }
+
+    /// The shard serves, or `computes`: the cluster has it from now on.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub async fn joined(&self, name: &str, computes: bool) -> Result<(), OperationError> {
+        self.note(name, |shard| (shard.unsown, shard.computes) = (false, computes)).await?;
+        if computes {
+            return Ok(());
+        }
+        let Some(mut run) = self.folder.run_state().map_err(failed)? else { return Ok(()) };
+        if !run.shards.iter().any(|shard| shard == name) {
+            run.shards.push(name.to_owned());
+            self.folder.publish(&run).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the next start is to see that the catalog has the shard.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub async fn set_sown(&self, name: &str, sown: bool) -> Result<(), OperationError> {
+        self.note(name, |shard| shard.unsown = !sown).await
+    }
+
+    async fn note(&self, name: &str, what: impl Fn(&mut LocalShard)) -> Result<(), OperationError> {
+        let _alone = self.servers.lock().await;
+        let mut state = self.state()?;
+        state.shards.iter_mut().filter(|shard| shard.name == name).for_each(what);
+        self.folder.save(&state).map_err(failed)
+    }
+
+    /// Stops the server of a shard that is gone and removes what it leaves; nothing when it is not here.
+    ///
+    /// # Errors
+    /// The folder cannot be written.
+    pub async fn remove(&self, name: &str) -> Result<(), OperationError> {
+        let mut servers = self.servers.lock().await;
+        let mut state = self.state()?;
+        if !state.shards.iter().any(|shard| shard.name == name) {
+            return Ok(());
+        }
+        let gone = state.shards.iter().find(|shard| shard.name == name);
+        let gone = gone.map_or_else(Vec::new, |shard| shard.servers(0));
+        for server in &gone {
+            servers.stop_one(&server.name).await;
+            self.held().release(server.port);
+        }
+        state.shards.retain(|shard| shard.name != name);
+        self.folder.save(&state).map_err(failed)?;
+        if let Some(mut run) = self.folder.run_state().map_err(failed)? {
+            run.shards.retain(|shard| shard != name);
+            self.folder.publish(&run).map_err(failed)?;
+        }
+        gone.iter().try_for_each(|server| self.remove_files(&server.name))
+    }
+
+    pub(super) fn remove_files(&self, name: &str) -> Result<(), OperationError> {
+        let left = self.folder.path("shards").join(name);
+        match fs::remove_dir_all(&left) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                let place = left.display();
+                let message = format!("{name} is stopped, and {place} is not removed: {error}");
+                Err(OperationError::failed("folder", message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A port for one more server.
+    pub(super) fn free_port(&self, first: u16) -> Result<u16, OperationError> {
+        let chosen = self.held().choose(WantedPort { port: first, pinned: false });
+        chosen.map_err(|error| OperationError::failed("port", error.to_string()))
+    }
+
+    pub(crate) fn held(&self) -> parking_lot::MutexGuard<'_, HeldPorts> {
+        self.held.lock()
+    }
+
+    pub(crate) fn state(&self) -> Result<FolderState, OperationError> {
+        let state = self.folder.state().map_err(failed)?;
+        state.ok_or_else(|| OperationError::failed("folder", "the cluster's folder is gone"))
+    }
+
+    pub(crate) fn address(servers: &Servers, name: &str, port: u16) -> ServerAddress {
+        ServerAddress {
+            host: "127.0.0.1".to_owned(),
+            port,
+            socket: Some(servers.socket(name).display().to_string()),
+        }
+    }
+}
+
+pub(super) fn failed(failure: Failure) -> OperationError {
+    let error = OperationError::failed("local", failure.message);
+    match failure.hint {
+        Some(hint) => error.hint(hint),
+        None => error,
+    }
+}
+
+pub(super) async fn prepare_folders(
+    folder: &Folder,
+    wanted: &[LocalServer],
+    programs: &Programs,
+    account: &Account,
+) -> Result<(), Failure> {
+    let data: Vec<_> = wanted.iter().map(|server| folder.shard_data(&server.name)).collect();
+    let (programs, account) = (programs.clone(), account.clone());
+    let template = folder.path("template");
+    let work = tokio::task::spawn_blocking(move || -> Result<(), Failure> {
+        let template = Template::prepare(&programs, &template, &account, &LOOPBACK)?;
+        std::thread::scope(|scope| {
+            let copies: Vec<_> = data
+                .iter()
+                .map(|target| {
+                    scope.spawn(|| {
+                        if let Some(parent) = target.parent() {
+                            fs::create_dir_all(parent)
+                                .map_err(crate::LocalError::file("create", parent))?;
+                        }
+                        template.copy_to(target)
+                    })
+                })
+                .collect();
+            for copy in copies {
+                match copy.join() {
+                    Ok(copied) => copied?,
+                    Err(_) => return Err(Failure::new(Reason::Failed, "copying panicked")),
+                }
+            }
+            Ok(())
+        })
+    });
+    work.await.map_err(|error| Failure::new(Reason::Failed, error))?
+}

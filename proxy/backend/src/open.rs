@@ -1,0 +1,125 @@
+//! Opening connections of a pool: with the login that sessions have now, to the server that is the
+//! shard's primary now.
+
+use crate::{
+    BackendError, ConnClass, config::BackendAccount, connect::connect,
+    connection::BackendConnection, logins::Login, patience::read_only, pool::ShardPool,
+    pool_set::KillKind,
+};
+use shardline_base::chain;
+use std::sync::Weak;
+
+impl ShardPool {
+    /// A connection outside the limit, for probes and KILL.
+    pub(crate) async fn connect_control(&self) -> Result<BackendConnection, BackendError> {
+        self.connect(ConnClass::default(), &self.config().account).await
+    }
+
+    pub(crate) async fn kill(&self, thread_id: u32, kind: KillKind) -> Result<(), BackendError> {
+        let mut control = self.connect_control().await?;
+        let sql = match kind {
+            KillKind::Query => format!("KILL QUERY {thread_id}"),
+            KillKind::Connection => format!("KILL CONNECTION {thread_id}"),
+        };
+        control.query_ok(sql.as_bytes()).await?;
+        control.close();
+        Ok(())
+    }
+
+    async fn connect(
+        &self,
+        class: ConnClass,
+        account: &BackendAccount,
+    ) -> Result<BackendConnection, BackendError> {
+        let (address, replicated, term) = {
+            let core = self.core().lock();
+            if let Some(reason) = core.handover.is_some().then(|| core.barred()).flatten() {
+                return Err(self.down(reason, &core.address));
+            }
+            (core.address.clone(), core.replicated, core.term)
+        };
+        let connected = connect(self.shard(), self.name(), &address, self.config(), class, account);
+        let mut connection = connected.await?;
+        connection.count_statements(self.statements.clone());
+        let cuttable = self
+            .cuts
+            .register(connection.wire().stream())
+            .map_err(|error| self.no_login(error.to_string()))?;
+        connection.set_cuttable(cuttable);
+        // From here on it can be cut; whoever left the server before did not see it.
+        if self.core().lock().term != term {
+            return Err(self.no_login("its primary was replaced meanwhile".to_owned()));
+        }
+        if !replicated {
+            return Ok(connection);
+        }
+        match read_only(&mut connection).await? {
+            None => Ok(connection),
+            Some(reason) => Err(self.no_login(reason)),
+        }
+    }
+
+    /// A connection for sessions, with the login that they have now. A login that the server does
+    /// not know, or that is over by then, is asked for again.
+    pub(super) async fn connect_session(
+        &self,
+        class: ConnClass,
+    ) -> Result<BackendConnection, BackendError> {
+        let logins = self.logins.read().as_ref().and_then(Weak::upgrade);
+        let Some(logins) = logins else {
+            return self.connect(class, &self.config().account).await;
+        };
+        let mut last = "its login changed all the time".to_owned();
+        for _ in 0..LOGINS_MAX {
+            let login = logins.login(self.home()).await.map_err(|reason| self.no_login(reason))?;
+            match self.connect(class, &login.account).await {
+                Ok(mut connection) if logins.is_current(&login) => {
+                    connection.set_login(login);
+                    return Ok(connection);
+                }
+                Ok(connection) => connection.close(),
+                Err(error) if is_unknown_login(&login, &error) => {
+                    logins.refused(self.home(), &login);
+                    last = chain(&error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(self.no_login(last))
+    }
+
+    fn no_login(&self, reason: String) -> BackendError {
+        let (name, address) = (self.name().clone(), self.address().into());
+        BackendError::Connect { name, address, reason, server: None, at_login: false }
+    }
+}
+
+/// Logins that one connection is tried with.
+const LOGINS_MAX: usize = 3;
+
+/// The configured account is what it is; one of our making may be missing on a server that was
+/// put in another's place, or for the host that we come from. A server tells an account that is
+/// not there in several ways, so that nobody can look for names.
+fn is_unknown_login(login: &Login, error: &BackendError) -> bool {
+    let refused = match error {
+        BackendError::Connect { at_login, server: Some(server), .. } => {
+            *at_login && NOT_KNOWN.contains(&server.code)
+        }
+        BackendError::Connect { at_login, server: None, .. } => *at_login,
+        BackendError::UnknownShard { .. }
+        | BackendError::Down { .. }
+        | BackendError::QueueFull { .. }
+        | BackendError::CheckoutTimeout { .. }
+        | BackendError::Broken { .. }
+        | BackendError::Answer { .. }
+        | BackendError::Unexpected { .. }
+        | BackendError::Server { .. }
+        | BackendError::Restore { .. }
+        | BackendError::NotRestorable { .. } => false,
+    };
+    refused && login.incarnation.is_some()
+}
+
+/// "Access denied", and "Plugin is not loaded": MySQL gives a name that it does not know any of the ways to log in, also those
+/// that are turned off.
+const NOT_KNOWN: [u16; 2] = [1045, 1524];

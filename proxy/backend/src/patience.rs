@@ -1,0 +1,175 @@
+//! Statements that come while a shard has no primary that answers: they wait until it has one
+//! again, so many of them and so long at most. Shards without replicas are not waited for: nobody
+//! takes their server's place.
+
+use crate::{
+    BackendError, PooledConnection, Wanted,
+    pool::{Health, ShardPool},
+};
+use shardline_model::{
+    catalog::Shard,
+    supervision::{Handover, HandoverKind},
+};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::{Duration, Instant},
+};
+
+/// At least this often it is tried again, whatever was heard.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// How often probes look whether a handover is over.
+const HELD_PAUSE: Duration = Duration::from_millis(20);
+
+impl ShardPool {
+    /// A connection: an idle one, a new one, or the next that becomes free. Cancel-safe.
+    pub(crate) async fn checkout(
+        self: &Arc<Self>,
+        wanted: Wanted,
+    ) -> Result<PooledConnection, BackendError> {
+        let failure = match self.attempt(wanted).await {
+            Ok(pooled) => return Ok(pooled),
+            Err(failure) => failure,
+        };
+        if !self.passes(&failure) {
+            return Err(failure);
+        }
+        Box::pin(self.wait_out(wanted, failure)).await
+    }
+
+    /// Tries again until it succeeds or has taken too long.
+    async fn wait_out(
+        self: &Arc<Self>,
+        wanted: Wanted,
+        mut failure: BackendError,
+    ) -> Result<PooledConnection, BackendError> {
+        let limits = self.config().limits;
+        let Some(_place) = Place::take(self, limits.waiters_max) else {
+            let (name, limit) = (self.name().clone(), limits.connections_max);
+            return Err(BackendError::QueueFull { name, limit, waiters: limits.waiters_max });
+        };
+        let deadline = Instant::now() + self.config().unreachable_wait;
+        loop {
+            if Instant::now() >= deadline {
+                return Err(failure);
+            }
+            // Whether it was told or the time is over makes no difference.
+            let _ = tokio::time::timeout(AGAIN_AFTER, self.opened.notified()).await;
+            if self.is_held() {
+                continue;
+            }
+            match self.attempt(wanted).await {
+                Ok(pooled) => return Ok(pooled),
+                Err(error) if self.passes(&error) => failure = error,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Whether a failure is one that another primary, or this one, ends.
+    fn passes(&self, failure: &BackendError) -> bool {
+        match failure {
+            BackendError::Down { .. } | BackendError::Connect { .. } => self.has_replicas(),
+            BackendError::Broken { .. } => self.has_replicas(),
+            BackendError::UnknownShard { .. }
+            | BackendError::QueueFull { .. }
+            | BackendError::CheckoutTimeout { .. }
+            | BackendError::Answer { .. }
+            | BackendError::Unexpected { .. }
+            | BackendError::Server { .. }
+            | BackendError::Restore { .. }
+            | BackendError::NotRestorable { .. } => false,
+        }
+    }
+
+    /// Follows the catalog: which server is the primary, and whether it is being replaced. A server
+    /// that is no primary any more, or is dead, is not listened to: what waits for its answer is
+    /// told at once that it is lost.
+    pub(crate) fn follow(&self, shard: &Shard, handover: Option<Handover>) {
+        let is_dead = |one: &Handover| one.kind == HandoverKind::Failover;
+        let (retired, waiters, cut, opened) = {
+            let mut core = self.core().lock();
+            core.replicated = !shard.replicas.is_empty();
+            let moved = core.address != shard.primary;
+            if !moved && core.handover == handover {
+                return;
+            }
+            let dies = handover.filter(is_dead).is_some() && core.handover != handover;
+            let opened = moved || (core.handover.is_some() && handover.is_none());
+            core.handover = handover;
+            if moved {
+                core.address = shard.primary.clone();
+            }
+            if opened {
+                core.health = Health::Up;
+            }
+            let cut = moved || dies;
+            if cut {
+                core.term += 1;
+            }
+            let retired = if cut { core.state.retire_all() } else { Vec::new() };
+            let waiters = if handover.is_some() { core.dismiss_waiters() } else { Vec::new() };
+            (retired, waiters, cut, opened)
+        };
+        drop(retired);
+        if cut {
+            let connections = self.cuts.cut_all();
+            tracing::info!(shard = %self.name(), connections, "left a server");
+            self.suspicion.notify_one();
+        }
+        ShardPool::tell(waiters, "its primary is being replaced".into());
+        if opened {
+            self.opened.notify_waiters();
+        }
+    }
+
+    /// Whether a server that may be replaced takes writes still; another one is not asked.
+    pub(crate) async fn still_leads(
+        &self,
+        connection: &mut crate::BackendConnection,
+    ) -> Result<bool, BackendError> {
+        Ok(!self.has_replicas() || read_only(connection).await?.is_none())
+    }
+
+    /// Waits while the primary is being replaced.
+    pub(crate) async fn unheld(&self) {
+        while self.is_held() {
+            tokio::time::sleep(HELD_PAUSE).await;
+        }
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.core().lock().handover.is_some()
+    }
+
+    fn has_replicas(&self) -> bool {
+        self.core().lock().replicated
+    }
+}
+
+/// Asks a server whether it is one that takes writes; why not, if not.
+pub(crate) async fn read_only(
+    connection: &mut crate::BackendConnection,
+) -> Result<Option<String>, BackendError> {
+    let limits = crate::TextLimits::default();
+    let answer = connection.query_rows(b"SELECT @@global.read_only", limits).await?;
+    let first = answer.rows.first().and_then(|row| row.first()?.as_deref());
+    let writable = first.is_some_and(|value| !shardline_wire::variable::is_on(value));
+    Ok((!writable).then(|| "it is read-only: it is no primary now".to_owned()))
+}
+
+/// One who waits.
+struct Place<'a>(&'a ShardPool);
+
+impl<'a> Place<'a> {
+    fn take(pool: &'a ShardPool, most: usize) -> Option<Self> {
+        let before = pool.patient.fetch_add(1, Ordering::AcqRel);
+        let place = Place(pool);
+        (before < most).then_some(place)
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.patient.fetch_sub(1, Ordering::AcqRel);
+    }
+}

@@ -1,0 +1,572 @@
+//! One shard's pool: the driver of [`PoolState`]. It connects, hands out, takes back,
+//! and wakes who waits; what to do is decided there.
+
+use crate::{
+    BackendError, Rank, Wanted,
+    connection::BackendConnection,
+    cut::Cuts,
+    keeper::Keeper,
+    logins::LoginsPlace,
+    pool_set::{PoolConfig, PoolStatus},
+    pool_state::{Checkout, Grant, Idle, Origin, PoolState, Returned, Ticket},
+    reserve::{Pass, Reserve},
+    statements::Together,
+};
+use parking_lot::Mutex;
+use shardline_model::{
+    catalog::{ServerAddress, Shard},
+    id::ShardId,
+    supervision::Handover,
+};
+use std::{
+    collections::HashMap,
+    ops::{Deref, DerefMut},
+    sync::{Arc, Weak, atomic::AtomicUsize},
+    time::Instant,
+};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+/// A query that nobody waits for any more, and that is to be killed.
+#[derive(Debug)]
+pub(crate) struct Orphan {
+    pub(crate) pool: Arc<ShardPool>,
+    pub thread_id: u32,
+}
+
+/// What a waiter gets.
+#[derive(Debug)]
+pub(super) enum Message {
+    Grant(Grant<Box<BackendConnection>>),
+    Down(Arc<str>),
+}
+
+/// Whether the shard answers.
+#[derive(Clone, Debug)]
+pub(super) enum Health {
+    Up,
+    Down(Arc<str>),
+}
+
+#[derive(Debug)]
+pub(super) struct Core {
+    pub(super) state: PoolState<Box<BackendConnection>>,
+    waiting: HashMap<Ticket, oneshot::Sender<Message>>,
+    pub(super) health: Health,
+    pub(super) address: ServerAddress,
+    /// Other servers may take its place.
+    pub(super) replicated: bool,
+    /// Its place is being taken: nothing is sent there.
+    pub(super) handover: Option<Handover>,
+    /// Grows when a server is left.
+    pub(super) term: u64,
+}
+
+impl Core {
+    /// Why nothing can be sent, if so.
+    pub(super) fn barred(&self) -> Option<Arc<str>> {
+        match (&self.handover, &self.health) {
+            (Some(_), _) => Some("its primary is being replaced".into()),
+            (None, Health::Down(reason)) => Some(reason.clone()),
+            (None, Health::Up) => None,
+        }
+    }
+
+    pub(super) fn dismiss_waiters(&mut self) -> Vec<Waiter> {
+        let tickets = self.state.dismiss_waiters();
+        tickets.iter().filter_map(|ticket| self.waiting.remove(ticket)).collect()
+    }
+}
+
+/// Who is told when it has waited in vain.
+pub(super) type Waiter = oneshot::Sender<Message>;
+
+/// The pool of one shard.
+#[derive(Debug)]
+pub(crate) struct ShardPool {
+    shard: ShardId,
+    home: ShardId,
+    name: Arc<str>,
+    config: Arc<PoolConfig>,
+    core: Mutex<Core>,
+    /// Something looks wrong: probe at once.
+    pub(crate) suspicion: Notify,
+    /// There is a primary again.
+    pub(super) opened: Notify,
+    /// Statements that wait for one.
+    pub(super) patient: AtomicUsize,
+    /// Its connections, where other servers may take its place.
+    pub(super) cuts: Arc<Cuts>,
+    /// What its connections have prepared.
+    pub(super) statements: Arc<Together>,
+    orphans: mpsc::Sender<Orphan>,
+    pub(super) logins: LoginsPlace,
+    reserve: Reserve,
+}
+
+impl ShardPool {
+    /// The pool of a shard's primary. `home` is the shard itself, or that whose replica this is.
+    pub(crate) fn new(
+        shard: &Shard,
+        home: ShardId,
+        config: Arc<PoolConfig>,
+        orphans: mpsc::Sender<Orphan>,
+        logins: LoginsPlace,
+        reserve: Reserve,
+    ) -> Self {
+        let core = Core {
+            state: PoolState::new(config.limits, config.workers),
+            waiting: HashMap::new(),
+            health: Health::Up,
+            address: shard.primary.clone(),
+            replicated: !shard.replicas.is_empty(),
+            handover: None,
+            term: 0,
+        };
+        ShardPool {
+            shard: shard.id,
+            home,
+            name: shard.name.as_str().into(),
+            config,
+            core: Mutex::new(core),
+            suspicion: Notify::new(),
+            opened: Notify::new(),
+            patient: AtomicUsize::new(0),
+            cuts: Arc::default(),
+            statements: Arc::default(),
+            orphans,
+            logins,
+            reserve,
+        }
+    }
+
+    pub(crate) fn shard(&self) -> ShardId {
+        self.shard
+    }
+
+    /// The shard whose rows are there.
+    pub(crate) fn home(&self) -> ShardId {
+        self.home
+    }
+
+    /// Whether it answers, as far as is known.
+    pub(crate) fn answers(&self) -> bool {
+        self.core.lock().barred().is_none()
+    }
+
+    pub(crate) fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    pub(crate) fn config(&self) -> &PoolConfig {
+        &self.config
+    }
+
+    pub(super) fn core(&self) -> &Mutex<Core> {
+        &self.core
+    }
+
+    pub(crate) fn status(&self) -> PoolStatus {
+        let core = self.core.lock();
+        PoolStatus {
+            shard: self.shard,
+            name: self.name.clone(),
+            address: address_text(&core.address).into(),
+            down: match &core.health {
+                Health::Up => None,
+                Health::Down(reason) => Some(reason.clone()),
+            },
+            idle: core.state.idle(),
+            in_use: core.state.lent(),
+            waiting: core.state.waiting(),
+            connections_max: core.state.limits().connections_max,
+        }
+    }
+
+    /// An idle connection of this thread, without waiting and without allocating.
+    pub(crate) fn try_checkout(self: &Arc<Self>, wanted: Wanted) -> Option<PooledConnection> {
+        let idle = {
+            let mut core = self.core.lock();
+            if core.handover.is_some() || matches!(core.health, Health::Down(_)) {
+                return None;
+            }
+            core.state.checkout_idle(wanted)?
+        };
+        self.use_idle(idle).ok()
+    }
+
+    /// One attempt to have a connection. Cancel-safe.
+    pub(super) async fn attempt(
+        self: &Arc<Self>,
+        wanted: Wanted,
+    ) -> Result<PooledConnection, BackendError> {
+        match self.begin_checkout(wanted)? {
+            Begun::Connection(pooled) => Ok(pooled),
+            Begun::Place(place) => place.open(wanted).await,
+            Begun::Waiting(waiting) => self.wait(waiting, wanted).await,
+        }
+    }
+
+    /// All of a checkout that needs no waiting.
+    fn begin_checkout(self: &Arc<Self>, wanted: Wanted) -> Result<Begun, BackendError> {
+        let mut core = self.core.lock();
+        if let Some(reason) = core.barred() {
+            return Err(self.down(reason, &core.address));
+        }
+        match core.state.checkout(wanted) {
+            Checkout::Reuse(idle) => {
+                drop(core);
+                Ok(self.use_idle(idle).map_or_else(Begun::Place, Begun::Connection))
+            }
+            Checkout::Open => Ok(Begun::Place(self.place())),
+            Checkout::Replace(idle) => {
+                drop(core);
+                idle.connection.close();
+                Ok(Begun::Place(self.place()))
+            }
+            Checkout::Wait(ticket) => {
+                let (sender, receiver) = oneshot::channel();
+                core.waiting.insert(ticket, sender);
+                Ok(Begun::Waiting(Waiting { pool: self.clone(), ticket, receiver }))
+            }
+            Checkout::QueueFull => {
+                let limits = core.state.limits();
+                Err(BackendError::QueueFull {
+                    name: self.name.clone(),
+                    limit: limits.connections_max,
+                    waiters: limits.waiters_max,
+                })
+            }
+        }
+    }
+
+    async fn wait(
+        self: &Arc<Self>,
+        mut waiting: Waiting,
+        wanted: Wanted,
+    ) -> Result<PooledConnection, BackendError> {
+        let started = Instant::now();
+        let turn = tokio::time::timeout(self.config.checkout_timeout, &mut waiting.receiver);
+        let answer = tokio::select! {
+            biased;
+            answer = turn => answer,
+            Some(pass) = self.reserve.pass(), if wanted.rank == Rank::Holder => {
+                drop(waiting);
+                let attempt = self.attempt(Wanted { rank: Rank::Pass, ..wanted });
+                let mut pooled = Box::pin(attempt).await?;
+                pooled.pass = Some(Arc::new(pass));
+                return Ok(pooled);
+            }
+        };
+        match answer {
+            Ok(Ok(Message::Grant(Grant::Connection(idle)))) => match self.use_idle(idle) {
+                Ok(pooled) => Ok(pooled),
+                Err(place) => place.open(wanted).await,
+            },
+            Ok(Ok(Message::Grant(Grant::Open))) => self.place().open(wanted).await,
+            Ok(Ok(Message::Down(reason))) => {
+                let core = self.core.lock();
+                Err(self.down(reason, &core.address))
+            }
+            // The sender is only dropped after it was taken out to send.
+            Ok(Err(_)) | Err(_) => Err(BackendError::CheckoutTimeout {
+                name: self.name.clone(),
+                limit: self.config.limits.connections_max,
+                waited: started.elapsed(),
+            }),
+        }
+    }
+
+    /// A connection from the pool, whose place is counted: one that the server has closed
+    /// meanwhile is dropped and its place given instead.
+    fn use_idle(
+        self: &Arc<Self>,
+        idle: Idle<Box<BackendConnection>>,
+    ) -> Result<PooledConnection, Place> {
+        let place = self.place();
+        if !idle.connection.is_quiet() {
+            self.suspicion.notify_one();
+            return Err(place);
+        }
+        Ok(place.filled(idle.connection, idle.origin))
+    }
+
+    fn place(self: &Arc<Self>) -> Place {
+        Place { pool: Some(self.clone()) }
+    }
+
+    /// The shard answers.
+    pub(crate) fn set_up(&self) {
+        let mut core = self.core.lock();
+        if matches!(core.health, Health::Down(_)) {
+            core.health = Health::Up;
+            tracing::info!(shard = %self.name, "the shard answers again");
+            drop(core);
+            self.opened.notify_waiters();
+        }
+    }
+
+    /// The shard does not answer: waiters are told, idle connections closed.
+    pub(crate) fn set_down(&self, reason: Arc<str>) {
+        let (idle, waiters) = {
+            let mut core = self.core.lock();
+            if matches!(core.health, Health::Up) {
+                tracing::warn!(shard = %self.name, %reason, "the shard is down");
+            }
+            core.health = Health::Down(reason.clone());
+            let waiters = core.dismiss_waiters();
+            (core.state.retire_all(), waiters)
+        };
+        drop(idle);
+        ShardPool::tell(waiters, reason);
+    }
+
+    /// Tells waiters that there is nothing for them.
+    pub(super) fn tell(waiters: Vec<Waiter>, reason: Arc<str>) {
+        for waiter in waiters {
+            // A waiter that has gone away needs no answer.
+            let _ = waiter.send(Message::Down(reason.clone()));
+        }
+    }
+
+    /// Close the idle connections, and the others when they come back.
+    pub(crate) fn retire_connections(&self) {
+        let retired = self.core.lock().state.retire_all();
+        for connection in retired {
+            connection.close();
+        }
+    }
+
+    /// Where it is, for people and as a key.
+    pub(crate) fn address(&self) -> String {
+        address_text(&self.core.lock().address)
+    }
+
+    /// The shard is gone from the catalog.
+    pub(crate) fn retire(&self) {
+        self.set_down("the shard was removed from the cluster".into());
+    }
+
+    /// Close what has been idle or alive for too long.
+    pub(crate) fn expire(&self, now: Instant) {
+        let expired = self.core.lock().state.expire(now);
+        for connection in expired {
+            connection.close();
+        }
+    }
+
+    pub(super) fn down(&self, reason: Arc<str>, address: &ServerAddress) -> BackendError {
+        BackendError::Down {
+            name: self.name.clone(),
+            address: address_text(address).into(),
+            reason,
+        }
+    }
+
+    /// Do what the accounting says after something came back.
+    fn settle(self: &Arc<Self>, mut returned: Returned<Box<BackendConnection>>) {
+        loop {
+            if let Some(connection) = returned.close.take() {
+                connection.close();
+            }
+            let Some((ticket, grant)) = returned.grant.take() else { return };
+            let sender = self.core.lock().waiting.remove(&ticket);
+            let refused = match sender {
+                Some(sender) => sender.send(Message::Grant(grant)).err(),
+                None => Some(Message::Grant(grant)),
+            };
+            // The waiter went away between the decision and the message: the next one.
+            let Some(Message::Grant(grant)) = refused else { return };
+            returned = self.take_back(grant);
+        }
+    }
+
+    fn take_back(&self, grant: Grant<Box<BackendConnection>>) -> Returned<Box<BackendConnection>> {
+        let mut core = self.core.lock();
+        match grant {
+            Grant::Open => core.state.place_freed(),
+            Grant::Connection(idle) => {
+                let class = idle.connection.class();
+                let now = Instant::now();
+                core.state.give_back(now, idle.connection, class, idle.origin)
+            }
+        }
+    }
+}
+
+/// `socket` or `host:port`, for people.
+pub(crate) fn address_text(address: &ServerAddress) -> String {
+    match &address.socket {
+        Some(socket) => format!("{}:{} ({socket})", address.host, address.port),
+        None => format!("{}:{}", address.host, address.port),
+    }
+}
+
+/// How a checkout begins.
+enum Begun {
+    Connection(PooledConnection),
+    Place(Place),
+    Waiting(Waiting),
+}
+
+/// One who waits; dropping it leaves the queue.
+struct Waiting {
+    pool: Arc<ShardPool>,
+    ticket: Ticket,
+    receiver: oneshot::Receiver<Message>,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        {
+            let mut core = self.pool.core.lock();
+            if core.state.cancel(self.ticket) {
+                core.waiting.remove(&self.ticket);
+                return;
+            }
+        }
+        // Something was given. After `close` either it is here, or its sender is told.
+        self.receiver.close();
+        if let Ok(Message::Grant(grant)) = self.receiver.try_recv() {
+            let returned = self.pool.take_back(grant);
+            self.pool.settle(returned);
+        }
+    }
+}
+
+/// A counted place without a connection; dropping it frees the place.
+struct Place {
+    pool: Option<Arc<ShardPool>>,
+}
+
+impl Place {
+    /// Open a connection in this place. Cancel-safe: the place is freed.
+    async fn open(self, wanted: Wanted) -> Result<PooledConnection, BackendError> {
+        let Some(pool) = self.pool.clone() else {
+            return Err(BackendError::UnknownShard { shard: ShardId::default() });
+        };
+        let generation = pool.core.lock().state.generation();
+        match pool.connect_session(wanted.class).await {
+            Ok(connection) => {
+                let opened_at = Instant::now();
+                let origin = Origin { opened_at, generation, worker: wanted.worker };
+                Ok(self.filled(Box::new(connection), origin))
+            }
+            Err(error) => {
+                pool.suspicion.notify_one();
+                Err(error)
+            }
+        }
+    }
+
+    fn filled(mut self, connection: Box<BackendConnection>, origin: Origin) -> PooledConnection {
+        let pool = self.pool.take();
+        PooledConnection { pool, connection: Some(connection), origin, keeper: None, pass: None }
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        if let Some(pool) = self.pool.take() {
+            let returned = pool.core.lock().state.place_freed();
+            pool.settle(returned);
+        }
+    }
+}
+
+/// A connection that belongs to a session for now. Dropping it gives it back when it is
+/// clean, and closes it otherwise; a query that is still at work is killed.
+#[derive(Debug)]
+pub struct PooledConnection {
+    pool: Option<Arc<ShardPool>>,
+    /// None only while it is dropped.
+    connection: Option<Box<BackendConnection>>,
+    origin: Origin,
+    /// Who gets it back instead of the pool.
+    pub(super) keeper: Option<Keeper>,
+    pass: Option<Arc<Pass>>,
+}
+
+impl PooledConnection {
+    /// The pass that it was opened with, which is good until it goes back.
+    pub fn pass(&self) -> Option<Weak<Pass>> {
+        self.pass.as_ref().map(Arc::downgrade)
+    }
+
+    /// Close the connection instead of giving it back.
+    pub fn discard(mut self) {
+        self.poison();
+    }
+
+    /// It comes back to its pool again, and has nothing that another session must not meet.
+    pub fn forget_keeper(&mut self) {
+        self.keeper = None;
+        self.set_scratch(false);
+    }
+
+    /// As a drop does, at a moment that was just read from the clock.
+    pub fn give_back(mut self, now: Instant) {
+        self.returned(now);
+    }
+
+    fn returned(&mut self, now: Instant) {
+        if let Some(keeper) = self.keeper.take() {
+            let (pool, connection) = (self.pool.take(), self.connection.take());
+            let kept = PooledConnection {
+                pool,
+                connection,
+                origin: self.origin,
+                keeper: None,
+                pass: None,
+            };
+            return keeper.take_back(kept);
+        }
+        let (Some(pool), Some(connection)) = (self.pool.take(), self.connection.take()) else {
+            return;
+        };
+        let returned = if connection.is_clean() {
+            let class = connection.class();
+            pool.core.lock().state.give_back(now, connection, class, self.origin)
+        } else {
+            if connection.is_broken() {
+                pool.suspicion.notify_one();
+            }
+            if connection.is_answering() {
+                let orphan = Orphan { pool: pool.clone(), thread_id: connection.thread_id() };
+                if pool.orphans.try_send(orphan).is_err() {
+                    tracing::warn!(shard = %pool.name, "too many abandoned queries to kill them all");
+                }
+            }
+            connection.close();
+            pool.core.lock().state.place_freed()
+        };
+        pool.settle(returned);
+    }
+}
+
+impl Deref for PooledConnection {
+    type Target = BackendConnection;
+
+    fn deref(&self) -> &BackendConnection {
+        match &self.connection {
+            Some(connection) => connection,
+            None => unreachable!("the connection is only taken by drop"),
+        }
+    }
+}
+
+impl DerefMut for PooledConnection {
+    fn deref_mut(&mut self) -> &mut BackendConnection {
+        match &mut self.connection {
+            Some(connection) => connection,
+            None => unreachable!("the connection is only taken by drop"),
+        }
+    }
+}
+
+impl Drop for PooledConnection {
+    fn drop(&mut self) {
+        if self.connection.is_some() {
+            self.returned(Instant::now());
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! A control connection: runs statements, several per packet, and streams rows. It applies no
+//! session settings of its own.
+
+use crate::account::Endpoint;
+use bytes::Bytes;
+use shardline_base::chain;
+use shardline_binlog::Family;
+use shardline_wire::{
+    Capabilities, ErrPacket, OkPacket, Status,
+    client::{self, Backend},
+    column, response,
+    row::TextRow,
+};
+use std::time::Duration;
+
+/// How long a server may take for the next packet of an answer.
+const PACKET_MAX: Duration = Duration::from_secs(300);
+
+/// Rows that an answer may have which is kept as a whole.
+const ROWS_MAX: usize = 1_000_000;
+
+/// Bytes of the same.
+const BYTES_MAX: usize = 256 << 20;
+
+const OK: u8 = 0;
+
+const ERR: u8 = 0xff;
+
+const LOCAL_INFILE: u8 = 0xfb;
+
+/// One row: `None` is NULL.
+pub type Row = Vec<Option<Bytes>>;
+
+/// The answer to one statement.
+#[derive(Debug, Default)]
+pub struct Answer {
+    /// Its rows.
+    pub rows: Vec<Row>,
+    /// Rows found by a writing statement.
+    pub affected: u64,
+}
+
+impl Answer {
+    /// The value of the first row, as text.
+    pub fn text(&self, place: usize) -> Option<String> {
+        text(self.rows.first()?, place)
+    }
+}
+
+/// A value as text.
+pub fn text(row: &Row, place: usize) -> Option<String> {
+    Some(String::from_utf8_lossy(row.get(place)?.as_ref()?).into_owned())
+}
+
+/// What comes next of an answer with rows.
+#[derive(Debug)]
+pub enum Next {
+    /// A row's payload.
+    Row(Bytes),
+    /// The rows are over.
+    End(Status),
+}
+
+/// Why a statement or a binlog stream failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum Error {
+    /// The connection could not be opened, broke or timed out. A retry may succeed.
+    #[error("the server is unreachable: {0}")]
+    Lost(String),
+    /// The server returned an error.
+    #[error("{0}")]
+    Refused(ErrPacket),
+    /// The response violates the protocol or exceeds a limit.
+    #[error("the server's response cannot be parsed")]
+    Malformed,
+    /// The server no longer has the requested binlog position.
+    #[error("the binlog was purged before it was read: {0}")]
+    Purged(String),
+    /// The binlog exists but cannot be followed.
+    #[error("cannot read the binlog: {0}")]
+    Binlog(String),
+}
+
+pub(crate) fn lost(error: impl std::error::Error) -> Error {
+    Error::Lost(chain(&error))
+}
+
+fn refused(packet: &[u8]) -> Error {
+    ErrPacket::decode(packet).map_or(Error::Malformed, Error::Refused)
+}
+
+/// An authenticated connection. Dropping it closes it, and the server rolls back.
+#[derive(Debug)]
+pub struct Connection {
+    pub(crate) backend: Backend,
+}
+
+impl Connection {
+    /// Connects. `UPDATE` reports matched rows, not changed rows.
+    pub async fn open(endpoint: &Endpoint) -> Result<Self, Error> {
+        let mut options = endpoint.options.clone();
+        options.capabilities = options.capabilities.with(Capabilities::FOUND_ROWS);
+        Ok(Self { backend: client::connect(&options).await.map_err(lost)? })
+    }
+
+    /// The server's family.
+    pub fn family(&self) -> Family {
+        if self.backend.mariadb { Family::Mariadb } else { Family::Mysql }
+    }
+
+    /// The server's version, as it greets.
+    pub fn version(&self) -> &str {
+        &self.backend.server_version
+    }
+
+    async fn send(&mut self, sql: &[u8]) -> Result<(), Error> {
+        let connection = &mut self.backend.connection;
+        connection.set_sequence(0);
+        connection.queue_with(|out| {
+            out.extend_from_slice(&[3]);
+            out.extend_from_slice(sql);
+        });
+        connection.flush().await.map_err(lost)
+    }
+
+    async fn packet(&mut self) -> Result<Bytes, Error> {
+        let packet = tokio::time::timeout(PACKET_MAX, self.backend.connection.read_packet()).await;
+        let silent = || Error::Lost("no response".to_owned());
+        packet.map_err(|_| silent())?.map_err(lost)
+    }
+
+    /// Runs one statement or several, and returns their answers. After the first error nothing
+    /// of the rest was run.
+    pub async fn run(&mut self, sql: &[u8]) -> Result<Vec<Answer>, Error> {
+        self.send(sql).await?;
+        let mut answers = Vec::new();
+        let mut room = (ROWS_MAX, BYTES_MAX);
+        loop {
+            let (answer, status) = self.answer(&mut room).await?;
+            answers.push(answer);
+            if !status.contains(Status::MORE_RESULTS) {
+                return Ok(answers);
+            }
+        }
+    }
+
+    /// Runs one statement.
+    pub async fn one(&mut self, sql: &str) -> Result<Answer, Error> {
+        let mut answers = self.run(sql.as_bytes()).await?;
+        answers.pop().ok_or(Error::Malformed)
+    }
+
+    async fn answer(&mut self, room: &mut (usize, usize)) -> Result<(Answer, Status), Error> {
+        if let Some(ok) = self.head().await? {
+            let answer = Answer { rows: Vec::new(), affected: ok.affected_rows };
+            return Ok((answer, ok.status));
+        }
+        let mut answer = Answer::default();
+        loop {
+            match self.next_row().await? {
+                Next::End(status) => return Ok((answer, status)),
+                Next::Row(payload) => {
+                    let rows = room.0.checked_sub(1);
+                    let bytes = room.1.checked_sub(payload.len());
+                    let (Some(rows), Some(bytes)) = (rows, bytes) else {
+                        return Err(Error::Malformed);
+                    };
+                    *room = (rows, bytes);
+                    let values = TextRow::new(&payload)
+                        .map(|value| Ok(value?.map(|value| payload.slice_ref(value))));
+                    let row = values.collect::<Result<Row, shardline_wire::DecodeError>>();
+                    answer.rows.push(row.map_err(|_| Error::Malformed)?);
+                }
+            }
+        }
+    }
+
+    /// The start of an answer: the OK of a statement without rows, or None before rows.
+    async fn head(&mut self) -> Result<Option<OkPacket>, Error> {
+        let head = self.packet().await?;
+        match head.first() {
+            Some(&OK) => {
+                let ok = OkPacket::decode(&head, self.backend.capabilities);
+                Ok(Some(ok.map_err(|_| Error::Malformed)?))
+            }
+            Some(&ERR) => Err(refused(&head)),
+            Some(&LOCAL_INFILE) | None => Err(Error::Malformed),
+            Some(_) => {
+                let count = column::decode_count(&head).map_err(|_| Error::Malformed)?;
+                let ends = usize::from(!self.backend.capabilities.deprecate_eof());
+                for _ in 0..count + ends {
+                    self.packet().await?;
+                }
+                Ok(None)
+            }
+        }
+    }
+
+    /// Sends a statement whose rows are then read one by one.
+    pub async fn start_rows(&mut self, sql: &str) -> Result<(), Error> {
+        self.send(sql.as_bytes()).await?;
+        match self.head().await? {
+            None => Ok(()),
+            Some(_) => Err(Error::Malformed),
+        }
+    }
+
+    /// The next row as it came, or the end.
+    pub async fn next_row(&mut self) -> Result<Next, Error> {
+        let payload = self.packet().await?;
+        if payload.first() == Some(&ERR) {
+            return Err(refused(&payload));
+        }
+        let capabilities = self.backend.capabilities;
+        if response::ends_rows(&payload, capabilities) {
+            let end = response::decode_rows_end(&payload, capabilities);
+            let end = end.map_err(|_| Error::Malformed)?;
+            return Ok(Next::End(end.status));
+        }
+        Ok(Next::Row(payload))
+    }
+}

@@ -1,0 +1,97 @@
+//! The binlog stream: `COM_BINLOG_DUMP` and the events that follow it.
+
+use crate::connection::{Connection, Error, lost};
+use bytes::Bytes;
+use shardline_binlog::{
+    Family, Position,
+    request::{self, DumpFlags, StreamPacket},
+};
+use shardline_wire::ErrPacket;
+use std::{
+    hash::{BuildHasher, RandomState},
+    time::{Duration, Instant},
+};
+
+/// How often an idle server sends a heartbeat.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// A server that sends nothing for this long is considered lost.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// `ER_MASTER_FATAL_ERROR_READING_BINLOG`: the file is gone, or the position is invalid.
+const FATAL_READ: u16 = 1236;
+
+/// A connection that can carry a binlog stream.
+pub trait Transport: Send {
+    /// Whether the server is MariaDB or MySQL.
+    fn family(&self) -> Family;
+    /// Runs a statement that returns no rows.
+    fn execute(&mut self, sql: &str) -> impl Future<Output = Result<(), Error>> + Send;
+    /// The packet layer. The connection is not used for statements afterwards.
+    fn packets(&mut self) -> &mut shardline_wire::Connection;
+}
+
+impl Transport for Connection {
+    fn family(&self) -> Family {
+        self.family()
+    }
+
+    async fn execute(&mut self, sql: &str) -> Result<(), Error> {
+        self.one(sql).await.map(drop)
+    }
+
+    fn packets(&mut self) -> &mut shardline_wire::Connection {
+        &mut self.backend.connection
+    }
+}
+
+/// A server's binlog events, undecoded, from a position onward.
+pub struct BinlogStream<T = Connection>(T);
+
+impl<T: Transport> BinlogStream<T> {
+    /// Requests the binlog from `from`, which is the end of an event or offset 4.
+    pub async fn open(mut transport: T, flags: DumpFlags, from: &Position) -> Result<Self, Error> {
+        for statement in request::settings(transport.family(), HEARTBEAT) {
+            transport.execute(&statement).await?;
+        }
+        let offset = u32::try_from(from.offset).map_err(|_| {
+            Error::Binlog("the file exceeds 4 GiB: set max_binlog_size to 1 GiB or less".to_owned())
+        })?;
+        // A second reader with the same server id would disconnect the first. Real servers have
+        // small ids.
+        let server_id = RandomState::new().hash_one(Instant::now()) as u32 | 1 << 31;
+        let packets = transport.packets();
+        packets.set_sequence(0);
+        packets.queue_packet(&request::dump(server_id, flags, &from.file, offset));
+        packets.flush().await.map_err(lost)?;
+        Ok(Self(transport))
+    }
+
+    /// The next event, or `None` at the end of a non-blocking stream.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        let packet = tokio::time::timeout(SILENCE_MAX, self.0.packets().read_packet()).await;
+        let packet = packet.map_err(|_| Error::Lost("no binlog event or heartbeat".to_owned()))?;
+        match StreamPacket::from_payload(packet.map_err(lost)?) {
+            StreamPacket::Event(event) => Ok(Some(event)),
+            StreamPacket::End => Ok(None),
+            StreamPacket::Error(packet) => Err(match ErrPacket::decode(&packet).map_err(lost)? {
+                error if error.code == FATAL_READ && !is_replaced(&error) => {
+                    Error::Purged(error.to_string())
+                }
+                error => Error::Lost(error.to_string()),
+            }),
+            StreamPacket::Unknown => Err(Error::Lost("a packet is not a binlog event".to_owned())),
+        }
+    }
+
+    /// The next event of a blocking stream, whose end means that the connection is lost.
+    pub async fn wait(&mut self) -> Result<Bytes, Error> {
+        self.next().await?.ok_or_else(|| Error::Lost("the binlog stream ended".to_owned()))
+    }
+}
+
+/// Some of the server's reasons pass: it shuts down, or another reader took the number.
+fn is_replaced(error: &ErrPacket) -> bool {
+    let text = error.message_text().to_ascii_lowercase();
+    ["same server_uuid", "same server_id", "shutdown", "killed"]
+        .iter()
+        .any(|word| text.contains(word))
+}
