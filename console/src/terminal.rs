@@ -3,7 +3,7 @@
 //! escape sequences or data on purpose calls the `std::` macros.
 
 use shardline_admin::terminal::escaped;
-use std::{borrow::Cow, io::Write};
+use std::io::Write;
 
 macro_rules! print {
     ($($text:tt)+) => { std::print!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };

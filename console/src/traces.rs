@@ -6,8 +6,8 @@ use shardline_admin::secret;
 use shardline_base::{Shutdown, chain};
 use shardline_meta_client::MetaClient;
 use shardline_proxy::{
-    inside::Inside,
-    stats::{TraceParent, TracedStatement},
+    server::inside::Inside,
+    telemetry::stats::{TraceParent, TracedStatement},
 };
 use std::{sync::Arc, time::Duration};
 

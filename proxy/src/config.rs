@@ -189,7 +189,7 @@ impl ProxyConfig {
             local_infile: false,
             forwarders: Vec::new(),
             auditor: true,
-            slow_from: crate::stats::SLOW_USUAL,
+            slow_from: crate::telemetry::stats::SLOW_USUAL,
             traces_to: None,
             operations: None,
         }

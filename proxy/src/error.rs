@@ -6,6 +6,7 @@
 
 mod accounts;
 mod cluster;
+pub(crate) mod failure;
 mod guard;
 mod reads;
 

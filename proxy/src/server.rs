@@ -1,24 +1,33 @@
 //! The proxy's front: listeners, logins, the lease, and the drain at the end.
 
+pub mod advice;
 mod clients;
+mod history;
+mod index_cleanup;
+pub mod inside;
+pub mod plans;
 
 use crate::{
-    auto_increment::Sequences,
+    cluster::{
+        auto_increment::Sequences,
+        context::Shared,
+        holds::{self, Holds},
+        peers::peer_password,
+        registry::Registry,
+        schema_change::{SchemaChanges, takeover},
+        self_checks::SelfChecks,
+        worker::Workers,
+    },
     config::{ClientTls, ProxyConfig},
-    history,
-    holds::{self, Holds},
-    inside::Inside,
-    metrics::Metrics,
-    peers::peer_password,
-    registry::Registry,
-    schema_change::{SchemaChanges, takeover},
-    session::{self_check::SelfChecks, shared::Shared},
-    stats::{self, Statistics},
-    worker::Workers,
+    telemetry::{
+        metrics::Metrics,
+        stats::{self, Statistics},
+    },
 };
 use arc_swap::ArcSwapOption;
 use clients::{Accepted, admit};
 use futures_util::future::BoxFuture;
+use inside::Inside;
 use shardline_backend::{PoolConfig, PoolLimits, PoolSet, config::ReadFrom};
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
@@ -325,11 +334,12 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 13] = [
+    let all: [(&str, Start); 14] = [
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),
         ("forgetting", |shared, stop| Box::pin(shared.distributed.background(stop).1)),
+        ("index cleanup", |shared, stop| Box::pin(index_cleanup::run(shared, stop))),
         ("janitor", |shared, stop| {
             Box::pin(janitor::run(
                 shared.distributed.clone(),
@@ -349,8 +359,8 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
         ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
         ("schema changes", |shared, stop| Box::pin(takeover::run(shared, stop))),
-        ("collations", |shared, stop| Box::pin(crate::collations::run(shared, stop))),
-        ("panic reports", |shared, stop| Box::pin(crate::panics::report(shared, stop))),
+        ("collations", |shared, stop| Box::pin(crate::cluster::collations::run(shared, stop))),
+        ("panic reports", |shared, stop| Box::pin(crate::cluster::panics::report(shared, stop))),
     ];
     for (name, start) in
         all.into_iter().filter(|(name, _)| *name != "auditor" || shared.config.auditor)

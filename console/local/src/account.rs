@@ -3,12 +3,7 @@
 
 use crate::LocalError;
 use shardline_admin::secret::random;
-use std::{
-    fs,
-    io::{Read, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::{fs, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
 /// Bytes of a random password. Written out they are 32 letters, the most that MySQL's replicas log in with.
 const PASSWORD_BYTES: usize = 16;

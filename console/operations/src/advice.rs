@@ -8,7 +8,7 @@ use shardline_admin::{
     server::{number, quoted_name},
 };
 use shardline_model::catalog::{Table, TableKind};
-use shardline_proxy::advice::KeyTrial;
+use shardline_proxy::server::advice::KeyTrial;
 use std::{cmp::Reverse, time::Duration};
 
 /// Rows that are looked at for different values.

@@ -17,7 +17,7 @@ use shardline_monitor::{
     alarms::Alarm,
     inspection::{Language, Level},
 };
-use shardline_proxy::stats::Point;
+use shardline_proxy::telemetry::stats::Point;
 use std::time::Duration;
 
 /// How long a server may take to say how it is.

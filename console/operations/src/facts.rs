@@ -18,7 +18,7 @@ use shardline_monitor::inspection::{
         TransactionFacts,
     },
 };
-use shardline_proxy::stats::Point;
+use shardline_proxy::telemetry::stats::Point;
 use std::{
     collections::BTreeMap,
     net::IpAddr,

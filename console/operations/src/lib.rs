@@ -65,7 +65,7 @@ use shardline_model::{
     id::Epoch,
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
-use shardline_proxy::inside::Inside;
+use shardline_proxy::server::inside::Inside;
 use shardline_rebalancer::driver::Driver;
 use std::{
     sync::{Arc, OnceLock},

@@ -6,10 +6,12 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::catalog::Catalog;
 use shardline_proxy::{
-    inside::{Inside, SeenSession},
-    plans::ServerPlan,
-    registry::{COUNTER_BITS, Kill},
-    stats::{DigestStat, SlowStatement},
+    cluster::registry::{COUNTER_BITS, Kill},
+    server::{
+        inside::{Inside, SeenSession},
+        plans::ServerPlan,
+    },
+    telemetry::stats::{DigestStat, SlowStatement},
 };
 use std::{collections::BTreeMap, time::Duration};
 

@@ -3,7 +3,7 @@
 use crate::{Operations, together::told};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_base::chain;
-use shardline_proxy::stats::SampledMinute;
+use shardline_proxy::telemetry::stats::SampledMinute;
 use shardline_rebalancer::plan::forecast::Sample;
 use std::time::Duration;
 

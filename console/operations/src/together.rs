@@ -5,8 +5,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_base::{chain, unix_s};
 use shardline_proxy::{
-    peers::PeerAnswer,
-    stats::{DigestStat, DigestTotals, Point, SlowStatement},
+    cluster::peers::PeerAnswer,
+    telemetry::stats::{DigestStat, DigestTotals, Point, SlowStatement},
 };
 use std::{
     sync::Arc,

@@ -79,7 +79,7 @@ pub(crate) enum Total {
 
 impl Aggregate {
     /// `sets` gets the values that DISTINCT ones need.
-    pub fn new(
+    pub(crate) fn new(
         layout: &Layout,
         aggregate: &AggregateColumn,
         sets: &mut ValueSets,
@@ -124,7 +124,7 @@ impl Aggregate {
         Ok(Aggregate { column, function })
     }
 
-    pub fn start(&self) -> State {
+    pub(crate) fn start(&self) -> State {
         match self.function {
             Function::Count | Function::CountDistinct { .. } => State::Count(0),
             Function::Sum { .. } | Function::SumDistinct { .. } => State::Sum(None),
@@ -139,7 +139,7 @@ impl Aggregate {
 
     /// Add a shard's row to `state`, whose values are `new` in their sets; returns how many
     /// bytes more are kept.
-    pub fn add(
+    pub(crate) fn add(
         &self,
         layout: &Layout,
         state: &mut State,

@@ -23,7 +23,7 @@ pub(crate) struct Concatenation {
 pub(crate) type Texts = Vec<(Row, Key)>;
 
 impl Concatenation {
-    pub fn new(layout: &Layout, plan: &plan::Concatenation) -> Result<Self, MergeError> {
+    pub(crate) fn new(layout: &Layout, plan: &plan::Concatenation) -> Result<Self, MergeError> {
         let order_by = plan.order_by.iter().map(|key| Comparison::of_order(layout, key));
         Ok(Self {
             order_by: order_by.collect::<Result<_, _>>()?,
@@ -35,7 +35,12 @@ impl Concatenation {
     }
 
     /// Returns how many bytes more are kept.
-    pub fn add(&self, layout: &Layout, texts: &mut Texts, row: &Row) -> Result<usize, MergeError> {
+    pub(crate) fn add(
+        &self,
+        layout: &Layout,
+        texts: &mut Texts,
+        row: &Row,
+    ) -> Result<usize, MergeError> {
         let key = key_of(&self.order_by, layout, row)?;
         // MariaDB puts them among the other values.
         if key.iter().any(|part| matches!(part, Part::Null)) {

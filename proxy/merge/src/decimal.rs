@@ -25,7 +25,7 @@ pub(crate) struct Parts<'a> {
 
 impl<'a> Parts<'a> {
     /// None when `text` is no decimal.
-    pub fn of(text: &'a [u8]) -> Option<Self> {
+    pub(crate) fn of(text: &'a [u8]) -> Option<Self> {
         let (negative, digits) = match text {
             [b'-', rest @ ..] => (true, rest),
             [b'+', rest @ ..] => (false, rest),
@@ -104,7 +104,7 @@ impl ExactSum {
     }
 
     /// Adds `value` times ten to the power of minus `scale`.
-    pub fn add(&mut self, value: i128, scale: u32) {
+    pub(crate) fn add(&mut self, value: i128, scale: u32) {
         if scale != self.scale {
             self.set_scale(scale);
         }

@@ -29,7 +29,7 @@ pub(crate) struct Distinct {
 }
 
 impl Distinct {
-    pub fn new(keys: Vec<Comparison>) -> Self {
+    pub(crate) fn new(keys: Vec<Comparison>) -> Self {
         Distinct { keys, seen: HashSet::default(), scratch: Vec::new() }
     }
 
@@ -81,7 +81,11 @@ struct Set {
 
 impl ValueSets {
     /// The number of the set of these columns' values.
-    pub fn of(&mut self, layout: &Layout, columns: &[SortColumn]) -> Result<usize, MergeError> {
+    pub(crate) fn of(
+        &mut self,
+        layout: &Layout,
+        columns: &[SortColumn],
+    ) -> Result<usize, MergeError> {
         if let Some(number) = self.sets.iter().position(|set| set.columns == columns) {
             return Ok(number);
         }
@@ -93,7 +97,7 @@ impl ValueSets {
 
     /// Which sets of the group at `place` get a new value from `row`. Values of which one is
     /// NULL do not count.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         layout: &Layout,
         place: usize,

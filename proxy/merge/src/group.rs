@@ -34,7 +34,7 @@ struct Group {
 }
 
 impl Groups {
-    pub fn new(layout: &Layout, grouping: &Grouping) -> Result<Self, MergeError> {
+    pub(crate) fn new(layout: &Layout, grouping: &Grouping) -> Result<Self, MergeError> {
         let keys = grouping.keys.iter().map(|key| Comparison::of_column(layout, key));
         let mut sets = ValueSets::default();
         let aggregates = grouping.aggregates.iter();
@@ -54,7 +54,7 @@ impl Groups {
     }
 
     /// Add a shard's row.
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         layout: &Layout,
         row: Row,

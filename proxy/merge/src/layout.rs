@@ -60,7 +60,7 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    pub fn new(
+    pub(crate) fn new(
         format: RowFormat,
         definitions: &[ColumnDefinition],
         hidden: usize,

@@ -152,7 +152,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    pub fn new(limits: MergeLimits) -> Self {
+    pub(crate) fn new(limits: MergeLimits) -> Self {
         Budget { limits, rows: 0, bytes: 0, share: None }
     }
 

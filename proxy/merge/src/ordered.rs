@@ -56,7 +56,7 @@ pub(crate) struct Ordered {
 }
 
 impl Ordered {
-    pub fn new(comparisons: Vec<Comparison>, sources: usize) -> Self {
+    pub(crate) fn new(comparisons: Vec<Comparison>, sources: usize) -> Self {
         Ordered {
             comparisons: comparisons.into(),
             heap: BinaryHeap::with_capacity(sources),

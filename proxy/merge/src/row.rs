@@ -42,7 +42,7 @@ impl Row {
     }
 
     /// The bytes of a column; None is NULL.
-    pub fn value(&self, column: usize) -> Option<&[u8]> {
+    pub(crate) fn value(&self, column: usize) -> Option<&[u8]> {
         self.at(self.fields[column])
     }
 

@@ -13,7 +13,7 @@ pub(crate) struct Variance {
 
 impl Variance {
     /// Adds at least one more; `variance` is theirs as a population.
-    pub fn add(&mut self, count: f64, mean: f64, variance: f64) {
+    pub(crate) fn add(&mut self, count: f64, mean: f64, variance: f64) {
         let (share, distance) = (count / (self.count + count), mean - self.mean);
         self.squares += variance * count + self.count * share * distance * distance;
         self.mean += distance * share;
@@ -21,7 +21,7 @@ impl Variance {
     }
 
     /// None of too few.
-    pub fn of(self, kind: Dispersion) -> Option<f64> {
+    pub(crate) fn of(self, kind: Dispersion) -> Option<f64> {
         let free = self.count - f64::from(u8::from(kind.sample));
         let variance = (free > 0.0).then(|| self.squares / free)?;
         Some(if kind.root { variance.sqrt() } else { variance })

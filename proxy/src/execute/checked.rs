@@ -5,14 +5,14 @@
 use super::{
     committed::roll_back,
     single::{Forwarded, SingleRun},
+    transaction::Access,
 };
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure, server_error},
-        transaction::Access,
     },
+    execute::Executor,
 };
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
 use shardline_txn::{
@@ -40,7 +40,7 @@ enum Ended {
     Refused(SqlError),
 }
 
-impl Session {
+impl Executor {
     /// Runs a write that commits by itself, checked.
     pub(crate) async fn run_checked(
         &mut self,

@@ -5,15 +5,14 @@
 use super::{
     scatter::drain,
     single::{Forwarded, SingleRun},
+    transaction::{Access, Chain, Verb, branches::Entry},
 };
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
-        branches::Entry,
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure, server_error},
-        transaction::{Access, Chain, Verb},
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, PacketAnswer, PooledConnection, TextLimits};
@@ -38,7 +37,7 @@ const NO_TABLE: [u16; 2] = [1146, 1049];
 /// Bytes of an answer that is given up, and read all the same to keep the connection.
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
-impl Session {
+impl Executor {
     /// Runs a read on one shard outside a transaction, in one write: BEGIN, the look at the
     /// locks, the statement. What is looked up is answered first, so that no row is passed on
     /// that does not count.

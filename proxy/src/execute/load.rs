@@ -1,10 +1,9 @@
 //! Lines of a client's file for LOAD DATA: every shard asks for a file and is given its own lines.
 
 use super::write::{Answered, Running};
-use crate::session::{
-    Session,
-    client::ClientLost,
-    failure::{BackendFailure, server_error},
+use crate::{
+    error::failure::{BackendFailure, ClientLost, server_error},
+    execute::Executor,
 };
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -47,7 +46,7 @@ impl Portions {
     }
 }
 
-impl Session {
+impl Executor {
     /// Gives the shards their lines, all at once, when each has asked for a file. What fails is
     /// answered; the others' answers are next.
     pub(super) async fn hand_out<'a>(

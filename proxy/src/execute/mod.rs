@@ -1,16 +1,162 @@
 //! Running plans on shards: one shard's answer forwarded as it is, several shards' rows
 //! merged or brought to one server, writes in parts.
 
+pub(crate) mod answer;
+mod aside;
 pub(crate) mod checked;
+pub(crate) mod client;
 pub(crate) mod committed;
 pub(crate) mod compute;
+pub(crate) mod diagnostics;
 pub(crate) mod load;
 pub(crate) mod outgoing;
+pub(crate) mod read_back;
 mod rehearse;
 pub(crate) mod relay;
 pub(crate) mod scatter;
+pub(crate) mod settings;
 pub(crate) mod single;
 pub(crate) mod snapshots;
-pub(crate) mod stream;
+pub(crate) mod statement;
 mod strict;
+mod tracking;
+pub(crate) mod transaction;
+mod unlimited;
 pub(crate) mod write;
+
+use crate::{
+    cluster::{context::Shared, registry::Registration, worker::Seat},
+    telemetry::{stats::Observed, summed::Summed},
+};
+use client::Client;
+use diagnostics::Diagnostics;
+use settings::Settings;
+use shardline_backend::{
+    ConnClass, Wanted,
+    state::{Names, SessionState},
+};
+use shardline_model::catalog::Catalog;
+use shardline_router::{lexer::SqlMode, template::SessionValues};
+use shardline_txn::xid::Xid;
+use shardline_wire::{capability::Capabilities, session_track::SessionChange};
+use std::sync::Arc;
+use transaction::{Transaction, branches, named_lock, spread::Spread, written::Written};
+
+/// Where a result stands among the results of one command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// The command has one result.
+    Only,
+    /// Others come after it.
+    MoreFollow,
+    /// Others came before it, none comes after it.
+    Last,
+}
+
+/// Runs plans for one session. It owns the session's variables, backend connections and output,
+/// and cannot plan a statement.
+pub(crate) struct Executor {
+    pub(crate) shared: Arc<Shared>,
+    /// The thread that serves the session.
+    pub(crate) seat: Seat,
+    pub(crate) registration: Registration,
+    /// What the session has set on the servers.
+    pub(crate) state: SessionState,
+    /// How statements are read, from `sql_mode`.
+    pub(crate) mode: SqlMode,
+    /// Variables of Shardline's own.
+    pub(crate) settings: Settings,
+    /// LAST_INSERT_ID() and its kin.
+    pub(crate) values: SessionValues,
+    /// `timestamp` is set for the running statement, and not by the client.
+    pub(crate) has_moment: bool,
+    pub(crate) transaction: Transaction,
+    pub(crate) branches: branches::Branches,
+    /// What the open transaction has written.
+    pub(crate) written: Written,
+    /// The same once it is on several shards.
+    pub(crate) spread: Spread,
+    /// What replicas must show it at least.
+    pub(crate) seen: transaction::freshness::Seen,
+    /// Its last commit on several shards.
+    pub(crate) last_xid: Option<Xid>,
+    /// The catalog of a read that several shards have not all begun to answer.
+    pub(crate) in_use: Option<Arc<Catalog>>,
+    pub(crate) temporary: transaction::temporary::Temporary,
+    pub(crate) named_locks: named_lock::NamedLocks,
+    pub(crate) client: Client,
+    pub(crate) diagnostics: Diagnostics,
+    /// The running statement, for statistics.
+    pub(crate) observed: Observed,
+    /// What the rows of the running statement add up to, when it is checked.
+    pub(crate) summed: Option<Box<Summed>>,
+    /// Changes of session state that the next OK packet reports.
+    pub(crate) tracked: Vec<SessionChange>,
+}
+
+impl Executor {
+    /// The state of a session that has just logged in as `user` from `host`.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        client: Client,
+        registration: Registration,
+        seat: Seat,
+        user: &str,
+        host: &str,
+    ) -> Self {
+        Self {
+            state: SessionState::new(Names::utf8mb4(), None),
+            mode: SqlMode::of_server(&shared.wire.server_version),
+            settings: Settings::new(&shared.config),
+            values: SessionValues {
+                connection_id: registration.id.into(),
+                user: format!("{}@{host}", user),
+                current_user: format!("{}@%", user),
+                read_consistency: shared.config.read_consistency.name(),
+                read_from: shared.config.read_from.name(),
+                socket: shared.socket.clone(),
+                port: shared.port,
+                ..SessionValues::default()
+            },
+            has_moment: false,
+            transaction: Transaction::default(),
+            branches: branches::Branches::default(),
+            written: Written::default(),
+            spread: Spread::default(),
+            seen: transaction::freshness::Seen::default(),
+            last_xid: None,
+            in_use: None,
+            temporary: transaction::temporary::Temporary::default(),
+            named_locks: named_lock::NamedLocks::default(),
+            diagnostics: Diagnostics::default(),
+            observed: Observed::default(),
+            summed: None,
+            tracked: Vec::new(),
+            shared,
+            client,
+            registration,
+            seat,
+        }
+    }
+
+    /// What the session needs of its backend connections.
+    pub(crate) fn wanted(&self) -> Wanted {
+        Wanted { worker: self.seat.worker(), ..self.class().into() }
+    }
+
+    fn class(&self) -> ConnClass {
+        let has = |flag| self.client.capabilities.contains(flag);
+        ConnClass {
+            deprecate_eof: has(Capabilities::DEPRECATE_EOF),
+            found_rows: has(Capabilities::FOUND_ROWS),
+            session_track: has(Capabilities::SESSION_TRACK),
+            extended_metadata: has(Capabilities::EXTENDED_METADATA),
+            database: self.state.database().is_some(),
+        }
+    }
+
+    /// The catalog as it is now: taken once for each statement.
+    pub(crate) fn catalog(&self) -> Arc<Catalog> {
+        self.shared.meta.catalog()
+    }
+}

@@ -1,7 +1,7 @@
 //! A client's statement on its way to a shard: a text, or the execution of a prepared
 //! statement.
 
-use crate::session::answer::Protocol;
+use super::answer::Protocol;
 use shardline_backend::{BackendConnection, BackendError};
 use shardline_wire::{
     command::Command,

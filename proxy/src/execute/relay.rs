@@ -1,9 +1,10 @@
 //! Forwards one response of a backend to the client without decoding it. Nothing is read
 //! from the backend while the client has not taken what was read before.
 
+use super::client::Client;
 use crate::{
-    registry::{Kill, KillSwitch},
-    session::client::{Client, ClientLost},
+    cluster::registry::{Kill, KillSwitch},
+    error::failure::ClientLost,
 };
 use bytes::{Bytes, BytesMut};
 use shardline_router::plan::DERIVED_TABLE;

@@ -2,19 +2,20 @@
 //! as a stream. Nothing is read from a shard before the merge needs it.
 
 use super::{
+    Position,
+    answer::{Protocol, header_packets},
     outgoing::{Outgoing, Parameters},
     relay::{FLUSH_BYTES, Interruption, interruption},
     single::spawn_kill,
+    statement::Statement,
+    transaction::Access,
 };
 use crate::{
-    error::SqlError,
-    session::{
-        Position, Session,
-        answer::{Protocol, header_packets},
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure, server_error},
-        statement::Statement,
-        transaction::Access,
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
@@ -72,7 +73,7 @@ impl Sources {
     }
 }
 
-impl Session {
+impl Executor {
     /// Runs a read on its shards and sends the merged rows.
     pub(crate) async fn run_scatter(
         &mut self,

@@ -1,19 +1,19 @@
 //! `Single` plans: one shard answers, its packets are forwarded undecoded.
 
 use super::{
+    Position,
     outgoing::Outgoing,
     relay::{Relay, RelayFailure, Relaying, Sent, ShownAs},
+    transaction::{Access, branches::Entry},
 };
 use crate::{
-    error::{SqlError, number},
-    session::{
-        Position, Session,
-        branches::Entry,
-        client::ClientLost,
-        diagnostics::WARNINGS_SQL,
-        failure::{BackendFailure, Failure, server_error},
-        transaction::Access,
+    cluster::schema::WARNINGS_SQL,
+    error::{
+        SqlError,
+        failure::{BackendFailure, ClientLost, Failure, server_error},
+        number,
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, KillKind, PoolSet, PooledConnection, TextResult};
@@ -98,7 +98,7 @@ pub(crate) enum Attempt {
     Client(ClientLost),
 }
 
-impl Session {
+impl Executor {
     /// Runs a statement on one shard and forwards the response.
     pub(crate) async fn run_single(&mut self, run: SingleRun<'_>) -> Result<(), Failure> {
         let access = run.access();
@@ -513,7 +513,7 @@ pub(crate) fn is_beyond_rows(offset: u32, end: &End) -> bool {
 pub(crate) fn broken_off(sent: Sent, failure: Failure) -> Failure {
     match sent {
         Sent::Nothing | Sent::Packets => failure,
-        Sent::Broken => Failure::Client(crate::session::client::ClientLost::ResultBroken),
+        Sent::Broken => Failure::Client(crate::error::failure::ClientLost::ResultBroken),
     }
 }
 

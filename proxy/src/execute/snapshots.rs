@@ -2,15 +2,17 @@
 //! (`shardline_read_consistency = atomic`, and `strict`). [`shardline_txn::snapshots`] judges them; what is torn is
 //! opened anew.
 
-use super::committed::{roll_back, shown_rows};
+use super::{
+    committed::{roll_back, shown_rows},
+    settings::ReadConsistency,
+    transaction::{Access, branches::Entry},
+};
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
-        branches::Entry,
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure},
-        transaction::Access,
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits};
@@ -42,7 +44,7 @@ enum Moment {
     InSnapshot,
 }
 
-impl Session {
+impl Executor {
     /// Makes the shards branches of the open transaction, which has none yet, by snapshots that
     /// show every transaction over several shards on all of them or on none.
     pub(crate) async fn open_snapshots(&mut self, shards: &[ShardId]) -> Result<(), Failure> {
@@ -226,4 +228,18 @@ fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<Shown> {
         }
     }
     Some(shown)
+}
+
+impl Executor {
+    /// Whether a transaction that was just begun keeps its first snapshot, as the servers do under REPEATABLE READ.
+    pub(crate) fn keeps_one_snapshot(&self) -> bool {
+        let chosen = self.transaction.isolation().map(str::to_owned);
+        let chosen = chosen.or_else(|| self.state.isolation());
+        chosen.is_none_or(|chosen| chosen.to_ascii_uppercase().contains("REPEATABLE READ"))
+    }
+
+    /// Whether its snapshots are opened behind a barrier.
+    pub(crate) fn reads_strictly(&self) -> bool {
+        self.settings.read_consistency == ReadConsistency::Strict
+    }
 }

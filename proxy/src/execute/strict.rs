@@ -2,8 +2,8 @@
 //! moment at which no proxy admits a commit.
 
 use crate::{
-    error::SqlError,
-    session::{Session, failure::Failure},
+    error::{SqlError, failure::Failure},
+    execute::Executor,
 };
 use shardline_backend::PooledConnection;
 use shardline_txn_driver::{
@@ -15,7 +15,7 @@ use std::time::Instant;
 /// Barriers that one read opens its snapshots behind, before it gives up.
 const TURNS_MAX: u32 = 8;
 
-impl Session {
+impl Executor {
     /// Opens a snapshot on each connection, behind one barrier. That no transaction is seen in
     /// part is checked as at the level `atomic`: of those over several shards that were under way when
     /// the barrier came some are decided behind it.

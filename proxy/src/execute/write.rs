@@ -1,13 +1,19 @@
 //! `Write` plans: one statement's parts on several shards, all or none of them. Outside a
 //! transaction the statement is one of its own.
 
-use super::load::Portions;
-use crate::session::{
-    Position, Session,
-    branches::{Entry, WatchFailure},
+use super::{
+    Position,
     diagnostics::{add_infos, renumber},
-    failure::{BackendFailure, Failure},
-    transaction::{Access, Chain, Verb, rollback_to_sql, savepoint_sql},
+    load::Portions,
+    transaction::{
+        Access, Chain, Verb,
+        branches::{Entry, WatchFailure},
+        rollback_to_sql, savepoint_sql,
+    },
+};
+use crate::{
+    error::failure::{BackendFailure, Failure},
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
@@ -69,19 +75,19 @@ impl Steps {
 
 /// A part that was sent.
 pub(super) struct Running<'a> {
-    pub(super) sql: &'a [u8],
+    pub(crate) sql: &'a [u8],
     pub(super) connection: PooledConnection,
     pub(super) entry: Entry,
 }
 
 /// A part that was answered, or could not be sent.
 pub(super) struct Answered<'a> {
-    pub(super) sql: &'a [u8],
+    pub(crate) sql: &'a [u8],
     pub(super) connection: PooledConnection,
     pub(super) answer: Result<OkPacket, BackendFailure>,
 }
 
-impl Session {
+impl Executor {
     /// Runs a write on its shards and answers with one OK packet. The catalog is given up
     /// before the commit, which takes a newer one.
     pub(crate) async fn run_write(

@@ -1,18 +1,18 @@
 //! A client, from the moment its connection is taken to its end: it gets a place, a thread and a task of its own.
 
 use crate::{
-    error::SqlError,
-    registry::Registration,
-    session::{
-        Admitted, Position, Session,
-        client::{Client, ClientLost},
-        shared::Shared,
+    cluster::{
+        context::Shared,
+        registry::Registration,
+        worker::{Seat, Workers},
     },
-    worker::{Seat, Workers},
+    error::SqlError,
+    execute::client::Client,
+    session::{Admitted, Session},
 };
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_wire::{
-    Connection, ErrPacket, OkPacket,
+    Connection, ErrPacket,
     capability::Capabilities,
     server::{self, AcceptError},
     stream::Stream,
@@ -175,14 +175,5 @@ fn log_refused(id: u32, error: &AcceptError) {
     match error {
         AcceptError::Refused(error) => tracing::info!(session = id, %error, "login refused"),
         error => tracing::debug!(session = id, %error, "login failed"),
-    }
-}
-
-impl Session {
-    /// The OK packet that ends the login.
-    async fn welcome(&mut self) -> Result<(), ClientLost> {
-        let ok = OkPacket::with_status(self.status(Position::Only));
-        self.client.queue_ok(&ok);
-        self.client.flush(&self.registration.kill).await
     }
 }

@@ -29,7 +29,7 @@ impl Session {
         let attributes = attributes.map_err(|_| SqlError::malformed_packet("query attributes"))?;
         for (name, value) in attributes {
             if &*name == TRACE {
-                self.shared.statistics.belongs_to(&mut self.observed, &value);
+                self.exec.shared.statistics.belongs_to(&mut self.exec.observed, &value);
             }
         }
         Ok(())

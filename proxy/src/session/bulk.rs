@@ -2,15 +2,15 @@
 //! run one after the other, as on a server.
 
 use super::{
-    Position, Session,
-    answer::Protocol,
+    Session,
     characters::{texts_in_utf8, with_texts},
-    failure::Failure,
     parameters,
     prepared::Prepared,
-    statement::Statement,
 };
-use crate::error::SqlError;
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{Position, answer::Protocol, statement::Statement},
+};
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
     template::written,
@@ -37,7 +37,7 @@ impl Session {
         now: Instant,
     ) -> Result<(), Failure> {
         let mut prepared = self.statements.lend(id)?;
-        self.registration.begin("Execute", &prepared.sql, now);
+        self.exec.registration.begin("Execute", &prepared.sql, now);
         let own = self.enter_database(prepared.database.as_deref());
         let outcome = Box::pin(self.execute_rows(&mut prepared, payload, now)).await;
         self.enter_database(own.as_deref());
@@ -57,7 +57,7 @@ impl Session {
             prepared.types = Some(types);
         }
         let types = prepared.types.as_deref().ok_or_else(wrong)?;
-        let tokens = Lexer::tokenize(&prepared.sql, self.mode);
+        let tokens = Lexer::tokenize(&prepared.sql, self.exec.mode);
         let tokens = tokens.map_err(|error| SqlError::refused(&error.into()))?;
         let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
         if !verbs.iter().any(|verb| tokens.is_keyword(0, verb)) {
@@ -71,15 +71,15 @@ impl Session {
                 self.write_row(&form, types, &values, &mut text)?;
                 self.add_one(&text, &mut sum).await?;
             }
-            self.values.row_count = i64::try_from(sum.affected_rows).unwrap_or(i64::MAX);
-            sum.status = self.status(Position::Only);
-            sum.warnings = self.diagnostics.count();
-            self.client.queue_ok(&sum);
+            self.exec.values.row_count = i64::try_from(sum.affected_rows).unwrap_or(i64::MAX);
+            sum.status = self.exec.status(Position::Only);
+            sum.warnings = self.exec.diagnostics.count();
+            self.exec.client.queue_ok(&sum);
             return Ok(());
         };
         let form = Form::of(&tokens, row.clone());
         let mut text = prepared.sql[..row.start].to_vec();
-        let (first, max) = (text.len(), self.shared.config.limits.packet_bytes_max);
+        let (first, max) = (text.len(), self.exec.shared.config.limits.packet_bytes_max);
         while let Some(values) = rows.next_row(types).map_err(|_| wrong())? {
             if text.len() > first {
                 text.push(b',');
@@ -116,7 +116,7 @@ impl Session {
         let held = self.held(sql, Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop).await;
         let held = held.map_err(Failure::from)?;
         let answer = held.packets.get(HEADER_LENGTH..).unwrap_or_default();
-        Ok(OkPacket::decode(answer, self.client.capabilities).ok())
+        Ok(OkPacket::decode(answer, self.exec.client.capabilities).ok())
     }
 
     fn write_row(
@@ -136,11 +136,13 @@ impl Session {
             texts = texts_in_utf8(wide, types, &values)?;
             values = with_texts(&values, &texts);
         }
-        let literals = parameters::literals(types, &values, self.mode.utf8);
+        let literals = parameters::literals(types, &values, self.exec.mode.utf8);
         for ((before, literal), parameter) in form.pieces.iter().zip(&literals).zip(row) {
             text.extend_from_slice(before);
             match parameter {
-                BulkParameter::Value(_) => text.extend_from_slice(&written(literal, self.mode)),
+                BulkParameter::Value(_) => {
+                    text.extend_from_slice(&written(literal, self.exec.mode))
+                }
                 BulkParameter::Ignore if !form.is_row => {
                     return Err(SqlError::not_supported(
                         "a parameter says that its column stays as it is",

@@ -1,10 +1,10 @@
 //! The character set that a client writes in.
 
-use super::{Session, failure::Failure};
-use crate::{
-    error::SqlError,
+use super::{
+    Session,
     wide::{Unreadable, Wide},
 };
+use crate::error::{SqlError, failure::Failure};
 use data_encoding::HEXUPPER;
 use shardline_backend::state::{Names, SqlLiteral};
 use shardline_router::{
@@ -27,7 +27,7 @@ impl Session {
     /// Its statements cannot be read.
     pub(super) fn take_names(&mut self, names: Names) -> Result<(), SqlError> {
         check_charset(names.client()).map_err(|refusal| SqlError::refused(&refusal))?;
-        self.state.set_names(names);
+        self.exec.state.set_names(names);
         self.client_characters();
         Ok(())
     }
@@ -37,31 +37,31 @@ impl Session {
     /// # Errors
     /// Statements in its character set cannot be read.
     pub(super) fn take_handshake(&mut self, collation: u16) -> Result<(), SqlError> {
-        if self.client.capabilities.contains(Capabilities::IGNORE_SPACE) {
+        if self.exec.client.capabilities.contains(Capabilities::IGNORE_SPACE) {
             let mode = "CONCAT_WS(',',NULLIF(@@global.sql_mode,''),'IGNORE_SPACE')";
-            let set = self.state.set_variable("sql_mode", SqlLiteral::recorded(mode));
+            let set = self.exec.state.set_variable("sql_mode", SqlLiteral::recorded(mode));
             set.map_err(|error| SqlError::internal(error.to_string()))?;
-            self.mode.ignore_space = true;
+            self.exec.mode.ignore_space = true;
         }
-        self.take_names(Names::of_login(collation, self.mode))
+        self.take_names(Names::of_login(collation, self.exec.mode))
     }
 
     /// After `character_set_client` was set. What is brought to UTF-8 here is that for the servers.
     pub(super) fn client_characters(&mut self) {
-        self.wide = Wide::of(self.state.names().client());
+        self.wide = Wide::of(self.exec.state.names().client());
         if self.wide.is_some() {
-            let names = self.state.names();
+            let names = self.exec.state.names();
             // Names that were taken before are taken again.
             let names = Names::new("utf8mb4", names.results(), names.collation());
-            names.into_iter().for_each(|names| self.state.set_names(names));
+            names.into_iter().for_each(|names| self.exec.state.set_names(names));
         }
         self.reads_utf8();
     }
 
     /// After any of the character sets was set.
     pub(super) fn reads_utf8(&mut self) {
-        self.mode.utf8 = self.wide.is_some() || self.state.names().are_utf8();
-        self.mode.utf8_names = self.state.names().client_is_utf8();
+        self.exec.mode.utf8 = self.wide.is_some() || self.exec.state.names().are_utf8();
+        self.exec.mode.utf8_names = self.exec.state.names().client_is_utf8();
     }
 
     /// Does something with a statement in UTF-8 instead, of which servers are told: its names are those of the catalog then.
@@ -70,14 +70,14 @@ impl Session {
         sql: &[u8],
         with: impl AsyncFnOnce(&mut Self, &[u8]) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let own = self.state.names().clone();
+        let own = self.exec.state.names().clone();
         let text = self.text_in_utf8(sql, own.client()).await?;
-        self.state.set_names(own.with_utf8_client());
+        self.exec.state.set_names(own.with_utf8_client());
         self.reads_utf8();
         let done = with(self, &text).await;
         // Unless the statement has set others.
-        if *self.state.names() == own.with_utf8_client() {
-            self.state.set_names(own);
+        if *self.exec.state.names() == own.with_utf8_client() {
+            self.exec.state.set_names(own);
             self.reads_utf8();
         }
         done
@@ -85,7 +85,7 @@ impl Session {
 
     /// A statement in UTF-8. A server converts it, and makes sure that its strings will come back as they were.
     async fn text_in_utf8(&mut self, sql: &[u8], charset: &str) -> Result<Vec<u8>, Failure> {
-        let sql = with_bytes_in_digits(sql, self.mode)?;
+        let sql = with_bytes_in_digits(sql, self.exec.mode)?;
         if sql.is_ascii() {
             return Ok(sql);
         }
@@ -109,7 +109,9 @@ impl Session {
         payload: &'a [u8],
     ) -> Result<Cow<'a, [u8]>, SqlError> {
         let text = match Command::decode(payload) {
-            Ok(Command::Query(sql) | Command::StmtPrepare(sql)) => wide.statement(sql, self.mode),
+            Ok(Command::Query(sql) | Command::StmtPrepare(sql)) => {
+                wide.statement(sql, self.exec.mode)
+            }
             Ok(Command::InitDb(name)) => {
                 wide.utf8(name).map(|name| Cow::Owned(name.into_owned().into_bytes()))
             }

@@ -1,14 +1,18 @@
 //! One command of the client: decoded and answered.
 
-use super::{
-    Position, Session, client::ClientLost, failure::Failure, prepared::Statements, settings,
-    statement::Statement,
+use super::{Session, prepared::Statements};
+use crate::{
+    cluster::{peers::PEER_USER, registry::Kill},
+    error::{
+        SqlError,
+        failure::{ClientLost, Failure},
+    },
+    execute::{Position, settings, statement::Statement},
 };
-use crate::{error::SqlError, peers::PEER_USER, registry::Kill};
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState};
 use shardline_model::catalog::Shard;
-use shardline_router::{lexer::SqlMode, plan::SessionList};
+use shardline_router::{lexer::SqlMode, plan::SessionList, router::pieces};
 use shardline_wire::{
     OkPacket,
     command::Command,
@@ -16,7 +20,7 @@ use shardline_wire::{
     server::{self, AcceptError},
     stream::Stream,
 };
-use std::{sync::Arc, time::Instant};
+use std::{ops::Range, sync::Arc, time::Instant};
 
 /// Shards that an error names.
 const SHARDS_NAMED: usize = 5;
@@ -24,10 +28,10 @@ const SHARDS_NAMED: usize = 5;
 impl Session {
     /// Answers a command that came at `now`; what is queued for the client is sent by the
     /// caller.
-    pub(super) async fn answer(&mut self, payload: &[u8], now: Instant) -> Result<(), Failure> {
+    pub(crate) async fn answer(&mut self, payload: &[u8], now: Instant) -> Result<(), Failure> {
         match Command::decode(payload) {
             Ok(Command::Query(sql)) => {
-                self.registration.begin("Query", sql, now);
+                self.exec.registration.begin("Query", sql, now);
                 match self.pieces(sql) {
                     None => self.statement(Statement::text(sql, Position::Only), None, now).await,
                     Some(pieces) => Box::pin(self.several(sql, &pieces)).await,
@@ -52,8 +56,8 @@ impl Session {
             Command::Quit => Err(ClientLost::Quit.into()),
             Command::Query(sql) => self.text(sql, Position::Only).await,
             Command::StmtPrepare(sql) => {
-                self.registration.begin("Prepare", sql, now);
-                self.diagnostics.begin(sql, self.mode);
+                self.exec.registration.begin("Prepare", sql, now);
+                self.exec.diagnostics.begin(sql, self.exec.mode);
                 self.prepare(sql).await
             }
             Command::StmtExecute { statement_id, payload } => {
@@ -82,19 +86,19 @@ impl Session {
             }
             Command::BinlogDump => Err(self.streams_elsewhere().into()),
             Command::InitDb(name) => {
-                self.registration.begin("Init DB", name, now);
-                self.diagnostics.clear();
+                self.exec.registration.begin("Init DB", name, now);
+                self.exec.diagnostics.clear();
                 self.use_database(&String::from_utf8_lossy(name))?;
-                self.track_database();
+                self.exec.track_database();
                 self.answer_ok()
             }
             Command::Ping => {
-                self.shared.check_lease(now)?;
+                self.exec.shared.check_lease(now)?;
                 self.answer_ok()
             }
             Command::Statistics => {
                 let line = self.statistics();
-                self.client.connection.queue_packet(line.as_bytes());
+                self.exec.client.connection.queue_packet(line.as_bytes());
                 Ok(())
             }
             Command::FieldList { table, .. } => self.field_list(table).await,
@@ -103,7 +107,7 @@ impl Session {
                 self.answer_ok()
             }
             Command::ProcessInfo => {
-                let protocol = super::answer::Protocol::Text;
+                let protocol = crate::execute::answer::Protocol::Text;
                 Box::pin(self.show_sessions(
                     SessionList::Processes { full: false },
                     protocol,
@@ -138,11 +142,15 @@ impl Session {
         text: &'static str,
         position: Position,
     ) -> Result<(), Failure> {
-        let (warnings, info) = (self.diagnostics.count(), Bytes::from_static(text.as_bytes()));
-        let session = std::mem::take(&mut self.tracked);
-        let ok =
-            OkPacket { warnings, info, session, ..OkPacket::with_status(self.status(position)) };
-        self.client.queue_ok(&ok);
+        let (warnings, info) = (self.exec.diagnostics.count(), Bytes::from_static(text.as_bytes()));
+        let session = std::mem::take(&mut self.exec.tracked);
+        let ok = OkPacket {
+            warnings,
+            info,
+            session,
+            ..OkPacket::with_status(self.exec.status(position))
+        };
+        self.exec.client.queue_ok(&ok);
         Ok(())
     }
 
@@ -152,9 +160,9 @@ impl Session {
             1 => false,
             _ => return Err(SqlError::unknown_command(0x1b).into()),
         };
-        let ok = OkPacket::with_status(self.status(Position::Only));
-        let capabilities = self.client.capabilities;
-        self.client.connection.queue_with(|out| {
+        let ok = OkPacket::with_status(self.exec.status(Position::Only));
+        let capabilities = self.exec.client.capabilities;
+        self.exec.client.connection.queue_with(|out| {
             shardline_wire::response::encode_rows_end(&ok, capabilities, out);
         });
         Ok(())
@@ -162,43 +170,44 @@ impl Session {
 
     /// COM_RESET_CONNECTION: as after a new login.
     async fn reset(&mut self) -> Result<(), Failure> {
-        let finish = self
-            .transaction
-            .finish(super::transaction::Verb::Rollback, super::transaction::Chain::No);
-        let rolled_back = self.finish(finish).await;
-        self.branches.clear();
-        self.named_locks.clear();
-        self.temporary = Default::default();
+        let finish = self.exec.transaction.finish(
+            crate::execute::transaction::Verb::Rollback,
+            crate::execute::transaction::Chain::No,
+        );
+        let rolled_back = self.exec.finish(finish).await;
+        self.exec.branches.clear();
+        self.exec.named_locks.clear();
+        self.exec.temporary = Default::default();
         self.unlock_tables().await?;
-        self.transaction = super::transaction::Transaction::default();
-        self.statements = Statements::new(&self.shared.config.limits);
-        let database = self.state.database().map(str::to_owned);
-        self.state = SessionState::new(self.state.names().clone(), database.as_deref());
-        self.mode = SqlMode::of_server(&self.shared.wire.server_version);
+        self.exec.transaction = crate::execute::transaction::Transaction::default();
+        self.statements = Statements::new(&self.exec.shared.config.limits);
+        let database = self.exec.state.database().map(str::to_owned);
+        self.exec.state = SessionState::new(self.exec.state.names().clone(), database.as_deref());
+        self.exec.mode = SqlMode::of_server(&self.exec.shared.wire.server_version);
         self.reads_utf8();
-        self.settings = super::settings::Settings::new(&self.shared.config);
-        self.values.read_consistency = self.settings.read_consistency.name();
-        self.values.read_from = self.settings.read_from.name();
-        self.diagnostics.clear();
+        self.exec.settings = crate::execute::settings::Settings::new(&self.exec.shared.config);
+        self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
+        self.exec.values.read_from = self.exec.settings.read_from.name();
+        self.exec.diagnostics.clear();
         self.take_default_roles();
-        self.values.last_insert_id = 0;
-        self.values.found_rows = 0;
-        self.values.row_count = 0;
+        self.exec.values.last_insert_id = 0;
+        self.exec.values.found_rows = 0;
+        self.exec.values.row_count = 0;
         rolled_back
     }
 
     /// COM_CHANGE_USER: another login on the same connection.
     async fn change_user(&mut self, rest: &[u8]) -> Result<(), Failure> {
         self.reset().await?;
-        let users = self.shared.users();
+        let users = self.exec.shared.users();
         // The connection is lent to the login; a stand-in that is closed already takes
         // its place meanwhile.
         let lent = self.lend_connection()?;
-        let shared = self.shared.clone();
+        let shared = self.exec.shared.clone();
         let accepted = server::change_user(
             lent,
             rest,
-            self.client.capabilities,
+            self.exec.client.capabilities,
             self.scramble,
             &shared.wire,
             &users,
@@ -207,28 +216,28 @@ impl Session {
         let accepted = match accepted {
             Ok(accepted) => accepted,
             Err(AcceptError::Refused(error)) => {
-                tracing::info!(session = self.registration.id, %error, "change of user refused");
+                tracing::info!(session = self.exec.registration.id, %error, "change of user refused");
                 return Err(ClientLost::Told.into());
             }
             Err(error) => {
-                tracing::debug!(session = self.registration.id, %error, "change of user failed");
+                tracing::debug!(session = self.exec.registration.id, %error, "change of user failed");
                 return Err(ClientLost::Told.into());
             }
         };
-        self.client.connection = accepted.connection;
+        self.exec.client.connection = accepted.connection;
         let login = accepted.login;
         self.user = login.user.clone();
         if let Err(error) = self.check_login() {
-            self.client.queue_error(&error);
-            self.client.flush(&self.registration.kill).await?;
+            self.exec.client.queue_error(&error);
+            self.exec.client.flush(&self.exec.registration.kill).await?;
             return Err(ClientLost::Told.into());
         }
-        self.values.user = format!("{}@{}", self.user, self.host);
-        self.values.current_user = format!("{}@%", self.user);
-        self.registration.set_user(&self.user);
-        self.state = SessionState::new(Names::utf8mb4(), None);
-        self.take_names(Names::of_login(login.charset, self.mode))?;
-        self.registration.set_database(None);
+        self.exec.values.user = format!("{}@{}", self.user, self.host);
+        self.exec.values.current_user = format!("{}@%", self.user);
+        self.exec.registration.set_user(&self.user);
+        self.exec.state = SessionState::new(Names::utf8mb4(), None);
+        self.take_names(Names::of_login(login.charset, self.exec.mode))?;
+        self.exec.registration.set_database(None);
         if let Some(database) = login.database.as_deref().filter(|name| !name.is_empty()) {
             self.use_database(database)?;
         }
@@ -239,20 +248,21 @@ impl Session {
         let (stand_in, _) = tokio::net::UnixStream::pair()
             .map_err(|error| SqlError::internal(format!("cannot make a socket pair: {error}")))?;
         let stand_in = Connection::new(Stream::from(stand_in), 0);
-        Ok(std::mem::replace(&mut self.client.connection, stand_in))
+        Ok(std::mem::replace(&mut self.exec.client.connection, stand_in))
     }
 
     /// Chooses a database.
     pub(crate) fn use_database(&mut self, name: &str) -> Result<(), SqlError> {
-        if !settings::is_system_database(name) && !self.catalog().databases.contains_key(name) {
+        if !settings::is_system_database(name) && !self.exec.catalog().databases.contains_key(name)
+        {
             return Err(SqlError::unknown_database(name));
         }
         if settings::is_hidden_database(name) {
             return Err(SqlError::unknown_database(name));
         }
-        self.check_reach(name, &self.catalog())?;
-        self.state.set_database(Some(name));
-        self.registration.set_database(Some(name));
+        self.check_reach(name, &self.exec.catalog())?;
+        self.exec.state.set_database(Some(name));
+        self.exec.registration.set_database(Some(name));
         Ok(())
     }
 
@@ -260,17 +270,17 @@ impl Session {
     pub(crate) async fn kill(&mut self, id: u64, kill: Kill) -> Result<(), SqlError> {
         // Another proxy has looked whose it is.
         let is_peer = self.user == PEER_USER;
-        let Some(found) = self.shared.registry.find(id) else {
+        let Some(found) = self.exec.shared.registry.find(id) else {
             return match is_peer {
                 true => Err(SqlError::unknown_thread(id)),
-                false => self.shared.kill_elsewhere(id, kill, Some(&self.user)).await,
+                false => self.exec.shared.kill_elsewhere(id, kill, Some(&self.user)).await,
             };
         };
         if found.user() != self.user && !is_peer {
             return Err(SqlError::not_owner(id));
         }
         found.kill.throw(kill);
-        match (found.id == self.registration.id, kill) {
+        match (found.id == self.exec.registration.id, kill) {
             (true, Kill::Query) => Err(SqlError::interrupted()),
             (true, Kill::Connection) | (false, Kill::Query | Kill::Connection) => Ok(()),
         }
@@ -278,7 +288,7 @@ impl Session {
 
     /// Why the cluster has no binlog to read, and where its shards have theirs.
     fn streams_elsewhere(&self) -> SqlError {
-        let catalog = self.catalog();
+        let catalog = self.exec.catalog();
         let address = |shard: &Arc<Shard>| {
             format!("{} at {}:{}", shard.name, shard.primary.host, shard.primary.port)
         };
@@ -290,14 +300,37 @@ impl Session {
     }
 
     fn statistics(&self) -> String {
-        let registry = &self.shared.registry;
+        let registry = &self.exec.shared.registry;
         let uptime = registry.uptime().as_secs();
-        let questions = self.shared.metrics.questions();
+        let questions = self.exec.shared.metrics.questions();
         let average = questions as f64 / uptime.max(1) as f64;
         format!(
             "Uptime: {uptime}  Threads: {}  Questions: {questions}  Slow queries: 0  Opens: 0  \
              Open tables: 0  Queries per second avg: {average:.3}",
             registry.connected()
         )
+    }
+
+    /// COM_QUERY with several statements, when it is one and the client may send such.
+    pub(super) fn pieces(&self, sql: &[u8]) -> Option<Vec<Range<usize>>> {
+        if !self.multi_statements || memchr::memchr(b';', sql).is_none() {
+            return None;
+        }
+        // A text that cannot be read is refused by the router, with the reason.
+        let pieces = pieces(sql, self.exec.mode).unwrap_or_default();
+        (pieces.len() > 1).then_some(pieces)
+    }
+
+    pub(super) async fn several(
+        &mut self,
+        sql: &[u8],
+        pieces: &[Range<usize>],
+    ) -> Result<(), Failure> {
+        let last = pieces.len() - 1;
+        for (index, piece) in pieces.iter().enumerate() {
+            let position = if index == last { Position::Last } else { Position::MoreFollow };
+            self.text(&sql[piece.clone()], position).await?;
+        }
+        Ok(())
     }
 }

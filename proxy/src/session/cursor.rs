@@ -1,8 +1,11 @@
 //! Cursors: a client that asks for one fetches the rows of a prepared query in portions, and may run other statements in
 //! between. As on a server all rows are found at once, and kept for it.
 
-use super::{Position, Session, failure::Failure, prepared::Prepared};
-use crate::{error::SqlError, execute::relay::FLUSH_BYTES};
+use super::{Session, prepared::Prepared};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{Position, relay::FLUSH_BYTES},
+};
 use bytes::BytesMut;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 use shardline_wire::{
@@ -55,15 +58,15 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let limits = &self.shared.config.limits;
+        let limits = &self.exec.shared.config.limits;
         // One is the session's own.
         if Arc::strong_count(&self.cursors) > limits.cursors_max {
             return Err(SqlError::too_many_cursors(limits.cursors_max).into());
         }
         let spool = Spool::new(limits.cursor_bytes_max);
-        self.client.connection.hold_all(MEMORY_MAX, spool);
+        self.exec.client.connection.hold_all(MEMORY_MAX, spool);
         let outcome = self.execute_prepared(prepared, payload, now).await;
-        let mut held = self.client.connection.take_held();
+        let mut held = self.exec.client.connection.take_held();
         if !matches!(outcome, Ok(()) | Err(Failure::Answered)) {
             return outcome;
         }
@@ -75,19 +78,19 @@ impl Session {
         let first = rows.next().await.map_err(lost)?.unwrap_or_default();
         if outcome.is_err() || matches!(first.get(HEADER_LENGTH), Some(&(OK | ERR))) {
             // No rows, or an error behind them.
-            self.client.connection.queue_renumbered(&first);
+            self.exec.client.connection.queue_renumbered(&first);
             while let Some(packets) = rows.next().await.map_err(lost)? {
                 self.send_portion(&packets).await?;
             }
             return outcome;
         }
-        let capabilities = self.client.capabilities;
+        let capabilities = self.exec.client.capabilities;
         let columns = column::decode_count(&first[HEADER_LENGTH..]);
         let columns = columns.map_err(|error| SqlError::internal(error.to_string()))?;
-        self.client.connection.queue_renumbered(&first);
+        self.exec.client.connection.queue_renumbered(&first);
         for _ in 0..columns {
             let definition = rows.next().await.map_err(lost)?.unwrap_or_default();
-            self.client.connection.queue_renumbered(&definition);
+            self.exec.client.connection.queue_renumbered(&definition);
         }
         if !capabilities.deprecate_eof() {
             rows.next().await.map_err(lost)?;
@@ -106,7 +109,7 @@ impl Session {
         let Some(mut cursor) = prepared.cursor.take() else {
             return Err(SqlError::no_cursor(id).into());
         };
-        let capabilities = self.client.capabilities;
+        let capabilities = self.exec.client.capabilities;
         for _ in 0..count {
             let Some(packets) = cursor.next.take() else { break };
             self.send_portion(&packets).await?;
@@ -122,18 +125,19 @@ impl Session {
     }
 
     async fn send_portion(&mut self, packets: &[u8]) -> Result<(), Failure> {
-        self.client.connection.queue_renumbered(packets);
-        if self.client.connection.unsent() >= FLUSH_BYTES {
-            self.client.flush(&self.registration.kill).await?;
+        self.exec.client.connection.queue_renumbered(packets);
+        if self.exec.client.connection.unsent() >= FLUSH_BYTES {
+            self.exec.client.flush(&self.exec.registration.kill).await?;
         }
         Ok(())
     }
 
     fn end_portion(&mut self, status: Status) {
-        let status = self.status(Position::Only).with(status);
-        let ok = OkPacket { warnings: self.diagnostics.count(), ..OkPacket::with_status(status) };
-        let capabilities = self.client.capabilities;
-        self.client.connection.queue_with(|out| encode_rows_end(&ok, capabilities, out));
+        let status = self.exec.status(Position::Only).with(status);
+        let ok =
+            OkPacket { warnings: self.exec.diagnostics.count(), ..OkPacket::with_status(status) };
+        let capabilities = self.exec.client.capabilities;
+        self.exec.client.connection.queue_with(|out| encode_rows_end(&ok, capabilities, out));
     }
 }
 

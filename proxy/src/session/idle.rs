@@ -27,7 +27,7 @@ impl Default for IdleTimer {
 
 impl IdleTimer {
     /// The session is idle from now on.
-    pub(super) fn begin(&mut self, now: Instant) {
+    pub(crate) fn begin(&mut self, now: Instant) {
         self.since = now;
     }
 

@@ -1,8 +1,12 @@
 //! What an account asks of a connection besides its password: that it is not locked, TLS, and a client's certificate.
 
 use super::Session;
-use crate::error::SqlError;
+use crate::{
+    error::{SqlError, failure::ClientLost},
+    execute::Position,
+};
 use shardline_model::roles::Requirement;
+use shardline_wire::OkPacket;
 use x509_parser::{
     certificate::X509Certificate,
     objects::{oid_registry, oid2abbrev},
@@ -14,13 +18,13 @@ impl Session {
     /// Looks at a client that has proved its password. Its session begins with the account's default roles.
     pub(super) fn check_login(&mut self) -> Result<(), SqlError> {
         self.take_default_roles();
-        let catalog = self.catalog();
+        let catalog = self.exec.catalog();
         // Other proxies have no account.
         let Some(account) = catalog.users.get(&self.user) else { return Ok(()) };
         if account.admission.is_locked {
             return Err(SqlError::account_locked());
         }
-        let stream = self.client.connection.stream();
+        let stream = self.exec.client.connection.stream();
         let fits = match &account.admission.requires {
             Requirement::Nothing => true,
             Requirement::Tls => stream.is_tls(),
@@ -51,4 +55,13 @@ fn one_line(name: &X509Name<'_>) -> String {
         format!("/{kind}={}", part.as_str().unwrap_or_default())
     });
     parts.collect()
+}
+
+impl Session {
+    /// The OK packet that ends the login.
+    pub(crate) async fn welcome(&mut self) -> Result<(), ClientLost> {
+        let ok = OkPacket::with_status(self.exec.status(Position::Only));
+        self.exec.client.queue_ok(&ok);
+        self.exec.client.flush(&self.exec.registration.kill).await
+    }
 }

@@ -27,7 +27,7 @@ pub(crate) struct Prepared {
     /// The client's text.
     pub(crate) sql: Bytes,
     /// The database that it was prepared in, and runs in.
-    pub(super) database: Option<Box<str>>,
+    pub(crate) database: Option<Box<str>>,
     /// How many `?` it has.
     pub(crate) parameters: usize,
     /// Which of them are row counts; known from the first execution on.
@@ -176,7 +176,7 @@ impl Statements {
     }
 
     /// The statement of that id, if it is there.
-    pub(super) fn get(&self, id: u32) -> Option<&Prepared> {
+    pub(crate) fn get(&self, id: u32) -> Option<&Prepared> {
         self.by_id.get(&self.meant(id))?.as_deref()
     }
 

@@ -2,21 +2,27 @@
 //! with parameters.
 
 use super::{
-    Position, Session,
-    answer::{Protocol, header_packets},
+    Session,
     characters::{texts_in_utf8, with_texts},
-    cursor,
-    failure::{BackendFailure, Failure},
-    named::with_values,
-    parameters,
+    cursor, parameters,
     prepared::Prepared,
-    settings::is_hidden_database,
-    statement::Statement,
-    transaction::Access,
+    statements::named::with_values,
 };
-use crate::{error::SqlError, execute::outgoing::Parameters};
+use crate::{
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
+    execute::{
+        Position,
+        answer::{Protocol, header_packets},
+        outgoing::Parameters,
+        settings::is_hidden_database,
+        statement::Statement,
+    },
+};
 use bytes::Bytes;
-use shardline_backend::{BackendStatement, PooledConnection};
+use shardline_backend::BackendStatement;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     plan::{Plan, SessionStatement, TableName},
@@ -36,14 +42,14 @@ impl Session {
     /// COM_STMT_PREPARE.
     pub(super) async fn prepare(&mut self, sql: &[u8]) -> Result<(), Failure> {
         self.statements.set_latest(None);
-        self.shared.check_lease(Instant::now())?;
+        self.exec.shared.check_lease(Instant::now())?;
         self.statements.check_room(sql.len())?;
         let statement = self.examined(sql, Protocol::Binary).await?;
         // The packet's buffer is shared with what else was received: keep a copy.
         let id = self.statements.insert(
             Bytes::copy_from_slice(sql),
             statement.parameters.len(),
-            self.state.database(),
+            self.exec.state.database(),
         );
         self.statements.set_latest(Some(id));
         self.answer_prepare(id, &statement);
@@ -56,7 +62,7 @@ impl Session {
         sql: &[u8],
         protocol: Protocol,
     ) -> Result<Arc<BackendStatement>, Failure> {
-        let catalog = self.catalog_of(sql);
+        let catalog = self.exec.catalog_of(sql);
         let mut scratch = Scratch::new();
         let mut text = Cow::Borrowed(sql);
         let mut template = self.template(&text, &catalog, &mut scratch).await;
@@ -79,7 +85,7 @@ impl Session {
             Err(error) if error.number == OF_PARAMETERS => {
                 // No right depends on a value.
                 let values = vec!["0"; scratch.digest().parameters];
-                self.check_text(&with_values(sql, self.mode, &values)?, &catalog)?;
+                self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
             Err(error) if error.number == OF_NAMES => {
@@ -95,7 +101,7 @@ impl Session {
             sql: &text,
             literals: scratch.literals(),
             params: Some(&[]),
-            session: &self.values,
+            session: &self.exec.values,
             catalog: &catalog,
             ids: None,
         };
@@ -148,7 +154,7 @@ impl Session {
     ) -> Result<Arc<BackendStatement>, Failure> {
         let mut last = Err(SqlError::no_shards().into());
         for shard in self.shards_for(sql, catalog) {
-            let mut connection = match self.connection(shard).await {
+            let mut connection = match self.exec.connection(shard).await {
                 Ok(connection) => connection,
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => {
                     last = Err(error.into());
@@ -157,36 +163,13 @@ impl Session {
                 Err(failure) => return Err(failure),
             };
             let prepared = async {
-                connection.apply(&self.state).await?;
+                connection.apply(&self.exec.state).await?;
                 Ok::<_, BackendFailure>(connection.prepare(sql).await?)
             };
             let prepared = prepared.await;
-            return self.put_back(connection, prepared).await;
+            return self.exec.put_back(connection, prepared).await;
         }
         last
-    }
-
-    /// Gives a connection back after a question that is no statement of the client's.
-    pub(super) async fn put_back<T>(
-        &mut self,
-        connection: PooledConnection,
-        asked: Result<T, BackendFailure>,
-    ) -> Result<T, Failure> {
-        match asked {
-            Err(BackendFailure::Lost(reason)) => {
-                let shard = connection.shard();
-                drop(connection);
-                Err(self.lost(shard, Access::READ, BackendFailure::Lost(reason)).await)
-            }
-            Ok(value) => {
-                self.hold_or_release(connection);
-                Ok(value)
-            }
-            Err(BackendFailure::Told(error)) => {
-                self.hold_or_release(connection);
-                Err(error.into())
-            }
-        }
     }
 
     fn answer_prepare(&mut self, id: u32, statement: &BackendStatement) {
@@ -196,16 +179,20 @@ impl Session {
             parameters: statement.parameters.len() as u16,
             warnings: statement.warnings,
         };
-        self.client.connection.queue_with(|out| head.encode(out));
-        let (capabilities, status) = (self.client.capabilities, self.status(Position::Only));
+        self.exec.client.connection.queue_with(|out| head.encode(out));
+        let (capabilities, status) =
+            (self.exec.client.capabilities, self.exec.status(Position::Only));
         for definitions in [&statement.parameters, &statement.columns] {
             let definitions: &[ColumnDefinition] = definitions;
             for definition in definitions {
-                self.client.connection.queue_with(|out| definition.encode_for(capabilities, out));
+                self.exec
+                    .client
+                    .connection
+                    .queue_with(|out| definition.encode_for(capabilities, out));
             }
             if !definitions.is_empty() && !capabilities.deprecate_eof() {
                 let eof = EofPacket { warnings: 0, status };
-                self.client.connection.queue_with(|out| eof.encode(out));
+                self.exec.client.connection.queue_with(|out| eof.encode(out));
             }
         }
     }
@@ -214,23 +201,23 @@ impl Session {
     #[inline]
     pub(super) fn enter_database(&mut self, database: Option<&str>) -> Option<Box<str>> {
         let database = database?;
-        let before = self.state.database().filter(|before| *before != database)?.into();
-        self.state.set_database(Some(database));
+        let before = self.exec.state.database().filter(|before| *before != database)?.into();
+        self.exec.state.set_database(Some(database));
         Some(before)
     }
 
     /// COM_STMT_EXECUTE.
-    pub(super) async fn execute(
+    pub(crate) async fn execute(
         &mut self,
         id: u32,
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
         let mut prepared = self.statements.lend(id)?;
-        self.registration.begin("Execute", &prepared.sql, now);
+        self.exec.registration.begin("Execute", &prepared.sql, now);
         prepared.cursor = None;
         let own = self.enter_database(prepared.database.as_deref());
-        let outcome = match cursor::is_wanted(payload, &prepared.sql, self.mode) {
+        let outcome = match cursor::is_wanted(payload, &prepared.sql, self.exec.mode) {
             false => self.execute_prepared(&mut prepared, payload, now).await,
             true => Box::pin(self.open_cursor(&mut prepared, payload, now)).await,
         };
@@ -261,11 +248,11 @@ impl Session {
             // All values go with the command.
             (values, long) = (&brought, None);
         }
-        let mut literals = parameters::literals(types, values, self.mode.utf8);
-        let find = || super::row_counts::parameters(&prepared.sql, self.mode);
+        let mut literals = parameters::literals(types, values, self.exec.mode.utf8);
+        let find = || super::pipeline::row_counts::parameters(&prepared.sql, self.exec.mode);
         for number in prepared.row_counts.get_or_insert_with(find).iter() {
             if let Some(literal) = literals.get_mut(*number) {
-                super::row_counts::convert(literal);
+                super::pipeline::row_counts::convert(literal);
             }
         }
         let statement = Statement {
@@ -285,19 +272,20 @@ impl Session {
 
     /// COM_FIELD_LIST: the columns of a table, as a shard describes them.
     pub(super) async fn field_list(&mut self, table: &[u8]) -> Result<(), Failure> {
-        self.shared.check_lease(Instant::now())?;
-        self.diagnostics.clear();
-        let Some(database) = self.state.database().filter(|name| !is_hidden_database(name)) else {
+        self.exec.shared.check_lease(Instant::now())?;
+        self.exec.diagnostics.clear();
+        let Some(database) = self.exec.state.database().filter(|name| !is_hidden_database(name))
+        else {
             return Err(SqlError::no_database().into());
         };
-        let catalog = self.catalog();
+        let catalog = self.exec.catalog();
         self.check_reach(database, &catalog)?;
         let name = String::from_utf8_lossy(table).into_owned();
         let listed = TableName { database: database.to_owned(), table: name.clone() };
         if !database.eq_ignore_ascii_case("information_schema") {
             self.check_needs(&[Need::Listing { name: listed }], &catalog)?;
         }
-        let sql = format!("SELECT * FROM {} LIMIT 0", super::schema::quoted(&name));
+        let sql = format!("SELECT * FROM {} LIMIT 0", crate::cluster::schema::quoted(&name));
         let statement = self.prepare_on_shard(sql.as_bytes(), &catalog).await?;
         let definitions = statement
             .columns
@@ -305,12 +293,13 @@ impl Session {
             .map(|column| ColumnDefinition { default: Some(None), ..column.clone() });
         let definitions: Vec<_> = definitions.collect();
         // The packets of a result set without the count before them.
-        let (capabilities, status) = (self.client.capabilities, self.status(Position::Only));
+        let (capabilities, status) =
+            (self.exec.client.capabilities, self.exec.status(Position::Only));
         let packets = header_packets(&definitions, capabilities, status);
         let columns = &packets[1..=definitions.len()];
-        self.client.queue_all(columns);
+        self.exec.client.queue_all(columns);
         let ok = shardline_wire::OkPacket::with_status(status);
-        self.client.connection.queue_with(|out| {
+        self.exec.client.connection.queue_with(|out| {
             shardline_wire::response::encode_rows_end(&ok, capabilities, out);
         });
         Ok(())

@@ -41,18 +41,18 @@ pub(crate) struct Account {
 
 impl Account {
     /// From `user@host`, which CURRENT_USER() tells; a host has no `@`.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let (user, host) = text.rsplit_once('@')?;
         Some(Account { user: user.to_owned(), host: host.to_owned() })
     }
 
     /// An incarnation's account on this host.
-    pub fn of(incarnation: Incarnation, host: &str) -> Self {
+    pub(crate) fn of(incarnation: Incarnation, host: &str) -> Self {
         Account { user: account_name(incarnation), host: host.to_owned() }
     }
 
     /// As it stands in statements.
-    pub fn quoted(&self) -> String {
+    pub(crate) fn quoted(&self) -> String {
         format!("{}@{}", string(&self.user), string(&self.host))
     }
 }
@@ -75,7 +75,7 @@ pub(crate) struct Login {
 
 impl Login {
     /// From the answer of SHOW CREATE USER.
-    pub fn parse(statement: &str) -> Self {
+    pub(crate) fn parse(statement: &str) -> Self {
         let Ok(tokens) = Lexer::tokenize(statement.as_bytes(), SqlMode::default()) else {
             return Login::default();
         };
@@ -109,7 +109,7 @@ impl Login {
     }
 
     /// CREATE USER or ALTER USER. It holds the password: not for logs.
-    pub fn sql(&self, verb: &str, account: &Account, password: &str) -> String {
+    pub(crate) fn sql(&self, verb: &str, account: &Account, password: &str) -> String {
         let plugin = self.plugin.map(|plugin| format!("WITH {plugin} ")).unwrap_or_default();
         let (account, password) = (account.quoted(), string(password));
         format!("{verb} USER {account} IDENTIFIED {plugin}BY {password} {}", self.require)

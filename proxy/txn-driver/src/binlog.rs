@@ -30,7 +30,6 @@ use shardline_txn::{
 };
 use std::{
     collections::HashMap,
-    hash::{BuildHasher, RandomState},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -104,7 +103,7 @@ enum Stretch {
 }
 
 impl Logs {
-    pub fn new(control: Arc<Control>, pools: Arc<PoolSet>) -> Self {
+    pub(crate) fn new(control: Arc<Control>, pools: Arc<PoolSet>) -> Self {
         Logs { control, pools, samples: Mutex::default() }
     }
 
@@ -140,7 +139,7 @@ impl Logs {
 
     /// The transaction that prepared the branch, with its changes outside of `_shardline`.
     /// `prepared_us` is its own time by the server's clock, which a client may have set.
-    pub async fn find(
+    pub(crate) async fn find(
         &self,
         shard: ShardId,
         xid: Xid,

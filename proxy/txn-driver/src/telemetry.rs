@@ -128,14 +128,14 @@ impl Default for ClusterGauges {
 
 impl ClusterGauges {
     /// How many incarnations live, wait to be fenced, and are fenced and kept.
-    pub fn incarnations(&self, live: usize, ended: usize, fenced: usize) {
+    pub(crate) fn incarnations(&self, live: usize, ended: usize, fenced: usize) {
         self.live.set(live as f64);
         self.ended.set(ended as f64);
         self.fenced.set(fenced as f64);
     }
 
     /// How many databases have a guard in this state; those that are off are not counted.
-    pub fn guards(&self, state: GuardState, count: usize) {
+    pub(crate) fn guards(&self, state: GuardState, count: usize) {
         match state {
             GuardState::Off => {}
             GuardState::Raising => self.raising.set(count as f64),

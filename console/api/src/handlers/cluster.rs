@@ -17,7 +17,7 @@ use shardline_operations::{
     upgrade::ClusterVersionView,
     view::Listing,
 };
-use shardline_proxy::stats::SAMPLED_MINUTES;
+use shardline_proxy::telemetry::stats::SAMPLED_MINUTES;
 use std::sync::Arc;
 
 const READ: Rule = Rule::Any(&[Scope::Read]);

@@ -116,14 +116,14 @@ pub(crate) struct Kit {
 
 impl Kit {
     /// Those for a server.
-    pub async fn of(server: &mut Server) -> Result<Self, OperationError> {
+    pub(crate) async fn of(server: &mut Server) -> Result<Self, OperationError> {
         let dialect = Dialect::of_server(server).await?;
         let base = server.texts("SELECT @@basedir").await?.concat().concat();
         Ok(Self { dialect, folder: Path::new(&base).join("bin") })
     }
 
     /// The program of this kind that does the same.
-    pub fn tool(&self, tool: Tool) -> Tool {
+    pub(crate) fn tool(&self, tool: Tool) -> Tool {
         match (self.dialect, tool) {
             (Dialect::Mysql, Tool::Dump) => Tool::MysqlDump,
             (Dialect::Mysql, Tool::Binlog) => Tool::MysqlBinlog,
@@ -134,7 +134,7 @@ impl Kit {
     }
 
     /// It, about to be started.
-    pub fn command(&self, tool: Tool) -> Result<Command, OperationError> {
+    pub(crate) fn command(&self, tool: Tool) -> Result<Command, OperationError> {
         let folder = (self.dialect == Dialect::Mysql).then_some(&*self.folder);
         self.tool(tool).command_in(folder)
     }

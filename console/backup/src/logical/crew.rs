@@ -22,7 +22,7 @@ pub(crate) struct Crew {
 
 impl Crew {
     /// Starts them: no more than there are processors.
-    pub fn start(name: &str, workers: usize) -> Result<Self, OperationError> {
+    pub(crate) fn start(name: &str, workers: usize) -> Result<Self, OperationError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let built = Builder::new_multi_thread()
             .worker_threads(workers.clamp(1, cores))
@@ -34,7 +34,7 @@ impl Crew {
     }
 
     /// Runs something on them to its end.
-    pub async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, OperationError>> + Send + 'static,
     ) -> Result<T, OperationError> {
@@ -46,7 +46,7 @@ impl Crew {
     }
 
     /// Runs several, each to its end. A failure counts more than that others have given up for it.
-    pub async fn all<T: Send + 'static>(
+    pub(crate) async fn all<T: Send + 'static>(
         &self,
         works: impl IntoIterator<
             Item = impl Future<Output = Result<T, OperationError>> + Send + 'static,

@@ -1,15 +1,12 @@
 //! A read that was answered already, once more: its rows come to one server, which answers it as written.
 
 use super::super::single::SingleRun;
-use crate::{
-    session::{Session, failure::Failure},
-    summed::Summed,
-};
+use crate::{error::failure::Failure, execute::Executor, telemetry::summed::Summed};
 use shardline_backend::TextLimits;
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 
-impl Session {
+impl Executor {
     /// The sum over its answer, by the columns of `like`. The session is in a transaction whose snapshots both see.
     ///
     /// # Errors

@@ -7,11 +7,11 @@ use super::{
     scratch::Scratch,
 };
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure, server_error},
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::state::{LockWaits, SessionState};
@@ -22,7 +22,7 @@ use shardline_wire::{
     response,
 };
 
-impl Session {
+impl Executor {
     pub(super) async fn answer_from(
         &mut self,
         scratch: &mut Scratch,

@@ -7,8 +7,8 @@ use super::{
     scratch::{Scratch, Sent},
 };
 use crate::{
-    error::SqlError,
-    session::{Session, branches::WatchFailure, failure::Failure},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, transaction::branches::WatchFailure},
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
@@ -39,7 +39,7 @@ impl Filling<'_> {
     }
 }
 
-impl Session {
+impl Executor {
     /// Brings all rows of one table that can matter.
     pub(in crate::execute) async fn fill(
         &mut self,

@@ -5,8 +5,8 @@ use super::{
     scratch::Scratch,
 };
 use crate::{
-    error::SqlError,
-    session::{Session, answer::Protocol, failure::Failure},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, answer::Protocol},
 };
 use shardline_backend::state::{Names, SessionState, StateError};
 use shardline_router::plan::{Carried, DERIVED_TABLE, Fetch, FetchColumn, Groups, Whole};
@@ -15,7 +15,7 @@ use shardline_wire::{
     value::ColumnType,
 };
 
-impl Session {
+impl Executor {
     /// Makes the table, and brings its rows; what the columns of the statement's answer are that show one
     /// of its columns as it is.
     pub(super) async fn fill_groups(

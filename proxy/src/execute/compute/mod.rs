@@ -22,22 +22,22 @@ use self::{
     keys::{KEYS_MAX, Next, Order},
     scratch::{MANY_ROWS, Scratch},
 };
-use super::{relay::ShownAs, single::SingleRun};
+use super::{
+    relay::ShownAs,
+    single::SingleRun,
+    transaction::{Chain, Verb},
+};
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
-        failure::Failure,
-        shared::Shared,
-        transaction::{Chain, Verb},
-    },
+    cluster::context::Shared,
+    error::{SqlError, failure::Failure},
+    execute::Executor,
 };
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Compute, Fetch, Whole};
 use std::time::Instant;
 use tokio::sync::SemaphorePermit;
 
-impl Session {
+impl Executor {
     /// Brings the rows together and forwards the server's answer. `run` has the statement; its
     /// shard is chosen here, of these.
     pub(crate) async fn run_compute(

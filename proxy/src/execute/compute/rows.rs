@@ -4,7 +4,7 @@ use super::{
     literal,
     scratch::{Scratch, Sent, full_name, unreadable},
 };
-use crate::{error::SqlError, session::failure::Failure};
+use crate::error::{SqlError, failure::Failure};
 use bytes::Bytes;
 use shardline_model::predicate::quote_identifier;
 use shardline_router::plan::Fetch;

@@ -3,9 +3,11 @@
 use super::{definition, keys::Order};
 use crate::{
     config::Limits,
-    error::SqlError,
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure, server_error},
+    },
     execute::outgoing::Outgoing,
-    session::failure::{BackendFailure, Failure, server_error},
 };
 use shardline_backend::{
     BackendError, PooledConnection, TextLimits,

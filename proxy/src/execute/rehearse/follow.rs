@@ -6,9 +6,8 @@ use super::{
     outcome::Writing,
 };
 use crate::{
-    error::SqlError,
-    execute::write::Steps,
-    session::{Session, failure::Failure, written::Note},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, transaction::written::Note, write::Steps},
 };
 use bytes::Bytes;
 use shardline_backend::TextLimits;
@@ -28,7 +27,7 @@ const AGAIN_MAX: usize = 500;
 #[derive(Default)]
 pub(in crate::execute) struct Found(Vec<(ShardId, Row)>);
 
-impl Session {
+impl Executor {
     /// What the indexes have of the rows that a statement is about to change.
     pub(in crate::execute) async fn found_before(
         &mut self,

@@ -10,8 +10,8 @@ use super::super::{
     single::SingleRun,
 };
 use crate::{
-    error::SqlError,
-    session::{Session, branches::WatchFailure, failure::Failure},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, transaction::branches::WatchFailure},
 };
 use shardline_backend::TextLimits;
 use shardline_model::predicate::quote_identifier;
@@ -27,7 +27,7 @@ fn filled(plan: &Rehearsal) -> Option<(&Outcome, &FilledIds)> {
     plan.outcomes.iter().find_map(|outcome| Some((outcome, outcome.ids.as_ref()?)))
 }
 
-impl Session {
+impl Executor {
     /// Sees to it that new rows get ids that are free. None when no row is new.
     pub(super) async fn number_rows(
         &mut self,
@@ -80,7 +80,7 @@ impl Session {
         let tried = if run.traits.returns_rows {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
             if drained.is_err() {
-                return Err(scratch.failure(crate::session::failure::BackendFailure::Lost(
+                return Err(scratch.failure(crate::error::failure::BackendFailure::Lost(
                     "its answer broke off".into(),
                 )));
             }

@@ -11,18 +11,17 @@ mod outcome;
 
 use super::{
     compute::{answer, scratch::Scratch},
+    read_back::{read_insert_id, sets_insert_id},
     single::{Attempt, Forwarded, SingleRun},
+    transaction::{Access, written::Note},
     write::Steps,
 };
 use crate::{
-    error::SqlError,
-    session::{
-        Session,
-        computed::{read_insert_id, sets_insert_id},
+    error::{
+        SqlError,
         failure::{BackendFailure, Failure, server_error},
-        transaction::Access,
-        written::Note,
     },
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{
@@ -53,7 +52,7 @@ struct Applying<'a> {
     steps: Steps,
 }
 
-impl Session {
+impl Executor {
     /// Does the write on copies and then on the shards. The catalog is given up before the
     /// commit, which takes a newer one.
     pub(crate) async fn run_rehearsal(

@@ -11,9 +11,9 @@ use super::{
     batch::{Batch, Step},
 };
 use crate::{
-    error::SqlError,
-    execute::stream::{next_row, open_rows},
-    session::{Session, failure::Failure, written::Note},
+    cluster::stream::{next_row, open_rows},
+    error::{SqlError, failure::Failure},
+    execute::{Executor, transaction::written::Note},
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
@@ -45,7 +45,7 @@ impl Applying<'_> {
     }
 }
 
-impl Session {
+impl Executor {
     /// Writes all outcomes on the shards, of a statement that has affected so many copies.
     pub(super) async fn apply_outcomes(
         &mut self,

@@ -32,12 +32,12 @@ struct Open {
 
 impl Gatherer {
     /// Whether a transaction has begun and not ended.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
     /// Takes the next event as the decoder gave it. A local transaction, when this was its end.
-    pub fn push(&mut self, event: Result<Event, DecodeError>) -> Option<Local> {
+    pub(crate) fn push(&mut self, event: Result<Event, DecodeError>) -> Option<Local> {
         let event = match event {
             Ok(event) => event,
             Err(error) => {

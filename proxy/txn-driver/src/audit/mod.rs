@@ -129,7 +129,7 @@ struct Part {
 
 impl Auditor {
     /// Transactions that nothing is said of yet.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open.len()
     }
 

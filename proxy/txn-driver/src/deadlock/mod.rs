@@ -78,7 +78,7 @@ impl Detector {
 
     /// The youngest of each cycle that was there at the last look too. Among transactions of the same
     /// age the larger name is the younger one, so that whoever looks chooses the same.
-    pub fn look(&mut self, waiting: &[Waiting], edges: &[Edge]) -> Vec<Victim> {
+    pub(crate) fn look(&mut self, waiting: &[Waiting], edges: &[Edge]) -> Vec<Victim> {
         let mut victims = Vec::new();
         let mut graph = Graph::new(waiting, edges);
         for at in 0..waiting.len() {

@@ -1,0 +1,20 @@
+//! Services that all sessions of a proxy share, and [`context::Shared`], which holds them. Nothing
+//! here knows about a session or an executor.
+
+pub mod auto_increment;
+pub(crate) mod collations;
+pub(crate) mod context;
+pub(crate) mod definers;
+pub mod holds;
+pub mod panics;
+pub mod peers;
+pub(crate) mod programs;
+pub mod registry;
+pub(crate) mod schema;
+pub(crate) mod schema_change;
+pub(crate) mod self_checks;
+pub(crate) mod sessions;
+pub(crate) mod stream;
+pub(crate) mod table_locks;
+pub mod users;
+pub(crate) mod worker;

@@ -1,0 +1,111 @@
+//! Fills this process's cache of collation weights from the shards.
+
+use super::context::Shared;
+use crate::error::SqlError;
+use shardline_base::Shutdown;
+use shardline_model::{
+    key::KeyType,
+    server_collation::{ServerCollation, WeightSource},
+};
+use shardline_txn_driver::control::ControlError;
+use std::{sync::Arc, time::Duration};
+
+/// Between two looks for missing weights.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Values of one sharding clause that are weighed one at a time.
+const ATTEMPTS_MAX: usize = 10_000;
+
+/// Caches weights in the background until it is stopped.
+pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
+    loop {
+        if let Some(Err(error)) = stop.or(fill(&shared)).await {
+            tracing::debug!(%error, "cannot read collation weights; statements ask the shards");
+        }
+        if stop.or(tokio::time::sleep(PAUSE)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Caches the weights of the catalog's shard keys, and of the strings that statements have missed.
+pub(crate) async fn fill(shared: &Shared) -> Result<(), SqlError> {
+    let (mut wanted, shards) = {
+        let catalog = shared.meta.catalog();
+        let types = catalog.groups.values().flat_map(|group| &group.key_types);
+        let wanted: Vec<_> = types.filter_map(KeyType::server_collation).collect();
+        (wanted, catalog.shard_ids())
+    };
+    wanted.retain(|collation| !collation.is_learned());
+    wanted.extend(ServerCollation::with_misses());
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let mut outcome = Err(SqlError::no_shards());
+    for shard in shards {
+        let filled = async {
+            let mut connection = shared.distributed.control.connection(shard).await?;
+            for collation in &wanted {
+                collation.cache_misses(&mut connection).await?;
+            }
+            connection.release();
+            Ok::<_, ControlError>(())
+        };
+        outcome = filled.await.map_err(|error| {
+            SqlError::shard_unreachable(
+                &shared.meta.catalog().shard_name(shard),
+                &error.to_string(),
+            )
+        });
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
+
+/// Repeats something that converts literals to keys, caching the weights that it lacked each time.
+pub(crate) async fn with_weights<T>(
+    shared: &Shared,
+    mut attempt: impl FnMut() -> Result<T, SqlError>,
+) -> Result<T, SqlError> {
+    let mut last = None;
+    for _ in 0..ATTEMPTS_MAX {
+        match attempt() {
+            Err(error) if last.as_ref() != Some(&error.message) => last = Some(error.message),
+            done => return done,
+        }
+        fill(shared).await?;
+    }
+    attempt()
+}
+
+/// Refuses a new shard key if the shards would place its values differently, and caches its weights.
+pub(crate) async fn prepare(shared: &Shared, types: &[KeyType]) -> Result<(), SqlError> {
+    let shards = shared.meta.catalog().shard_ids();
+    for collation in types.iter().filter_map(KeyType::server_collation) {
+        let mut fingerprints = Vec::new();
+        for shard in &shards {
+            let asked = async {
+                let mut connection = shared.distributed.control.connection(*shard).await?;
+                let fingerprint = connection.row(&collation.fingerprint_sql()).await?;
+                collation.learn(&mut connection).await?;
+                connection.release();
+                Ok::<_, ControlError>(fingerprint)
+            };
+            fingerprints.push(asked.await.map_err(|error| {
+                SqlError::shard_unreachable(
+                    &shared.meta.catalog().shard_name(*shard),
+                    &error.to_string(),
+                )
+            })?);
+        }
+        fingerprints.dedup();
+        if fingerprints.len() > 1 {
+            return Err(SqlError::not_supported(
+                format!("the shards' servers have different weights for {}", collation.name()),
+                "use the same server product for all shards, or another collation",
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! Proxies of a cluster ask each other for what each knows for itself. All hold the password of the account on
+//! the shards; what they log in to each other with is made from it, and needs no place of its own.
+
+use super::context::Shared;
+use aws_lc_rs::hmac;
+use futures_util::future::join_all;
+use shardline_backend::{
+    ConnClass, PoolConfig, TextLimits, config::BackendAccount, connect::connect,
+};
+use shardline_meta_client::{CallError, LeaseStatus};
+use shardline_model::{
+    catalog::ServerAddress,
+    id::{ProxyId, ShardId},
+};
+use shardline_wire::tls::{self, ServerTrust};
+use std::{
+    fmt::{self, Write as _},
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+/// The user that a proxy logs in to another one as.
+pub(crate) const PEER_USER: &str = "_shardline_peer";
+/// What another proxy may answer.
+const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
+/// What the password is made for.
+const PURPOSE: &[u8] = b"shardline: from proxy to proxy";
+
+/// The password of [`PEER_USER`]; None without a password on the shards: nobody is let in then.
+pub(crate) fn peer_password(account: &BackendAccount) -> Option<String> {
+    if account.password.is_empty() {
+        return None;
+    }
+    let key = hmac::Key::new(hmac::HMAC_SHA256, account.password.as_bytes());
+    let tag = hmac::sign(&key, PURPOSE);
+    Some(tag.as_ref().iter().fold(String::new(), |mut text, byte| {
+        // Writing to a String does not fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    }))
+}
+
+/// What another proxy answered.
+#[derive(Clone, Debug)]
+pub struct PeerAnswer {
+    /// The proxy.
+    pub proxy: ProxyId,
+    /// Where it listens.
+    pub address: String,
+    /// Rows of texts, or why there are none.
+    pub rows: Result<Vec<Vec<Option<String>>>, String>,
+}
+
+/// How work of this process logs in to its own proxy.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OwnLogin {
+    /// Where the proxy listens, as it is reached from here.
+    pub address: SocketAddr,
+    /// The user.
+    pub user: String,
+    /// The password.
+    pub password: String,
+}
+
+impl fmt::Debug for OwnLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OwnLogin").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Shared {
+    /// Asks all other proxies of the cluster, at once.
+    pub(crate) async fn ask_others(
+        &self,
+        sql: &str,
+        patience: Duration,
+    ) -> Result<Vec<PeerAnswer>, CallError> {
+        let here = self.lease.load().as_ref().map(|lease| lease.proxy_id());
+        let leases = self.meta.cluster_status().await?.leases;
+        let others = leases.into_iter().filter(|lease| here != Some(lease.proxy));
+        let ask = |lease: LeaseStatus| async move {
+            let address = lease.registration.address;
+            let rows = self.ask(&address, sql, patience).await;
+            PeerAnswer { proxy: lease.proxy, address, rows }
+        };
+        Ok(join_all(others.map(ask)).await)
+    }
+
+    /// Asks the proxy that listens there; an error is a reason.
+    pub(crate) async fn ask(
+        &self,
+        address: &str,
+        sql: &str,
+        patience: Duration,
+    ) -> Result<Vec<Vec<Option<String>>>, String> {
+        let asked = tokio::time::timeout(patience, self.ask_patiently(address, sql)).await;
+        asked.unwrap_or_else(|_| Err(format!("no answer within {} s", patience.as_secs())))
+    }
+
+    async fn ask_patiently(
+        &self,
+        address: &str,
+        sql: &str,
+    ) -> Result<Vec<Vec<Option<String>>>, String> {
+        let own = &self.config.backend;
+        let password = peer_password(own).ok_or("the account on the shards has no password")?;
+        let (host, port) = address
+            .rsplit_once(':')
+            .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
+            .ok_or("it does not say where it listens")?;
+        let account = BackendAccount { user: PEER_USER.to_owned(), password };
+        let mut config = PoolConfig::new(account.clone());
+        if !host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
+            // The password proves who it is, in an exchange that shows nothing of it.
+            let trust = tls::client_config(&ServerTrust::Anyone);
+            config.tls = Some(trust.map_err(|error| error.to_string())?);
+        }
+        let place = ServerAddress { host: host.to_owned(), port, socket: None };
+        let (name, class) = (format!("proxy {address}").into(), ConnClass::default());
+        let failed = |error: shardline_backend::BackendError| error.to_string();
+        let mut peer = connect(ShardId(0), &name, &place, &config, class, &account).await;
+        let peer = peer.as_mut().map_err(|error| error.to_string())?;
+        let result = peer.query_rows(sql.as_bytes(), LIMITS).await.map_err(failed)?;
+        let text = |value: Option<bytes::Bytes>| {
+            value.map(|value| String::from_utf8_lossy(&value).into_owned())
+        };
+        let rows = result.rows.into_iter();
+        Ok(rows.map(|row| row.into_iter().map(text).collect()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_of_its_own_and_none_of_nothing() {
+        let account =
+            |password: &str| BackendAccount { user: "u".into(), password: password.into() };
+        let first = peer_password(&account("a")).unwrap();
+        assert_eq!(first.len(), 64);
+        assert_ne!(Some(first), peer_password(&account("b")));
+        assert_eq!(peer_password(&account("")), None);
+    }
+}

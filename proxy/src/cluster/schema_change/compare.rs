@@ -1,0 +1,81 @@
+//! Compares what a schema change has made on the servers with what its dry run predicted, before
+//! the catalog records it.
+
+use super::shards;
+use crate::cluster::{
+    context::Shared,
+    schema::{self, texts},
+};
+use shardline_model::{
+    catalog::{Catalog, Column},
+    change::Change,
+    schema::SchemaChange,
+};
+use shardline_txn_driver::control::ControlError;
+
+/// Returns the changes that make the catalog agree with the servers. If it refuses one, such as a
+/// shard key of another type, the schema change is rolled back.
+pub(super) async fn corrections(
+    shared: &Shared,
+    change: &SchemaChange,
+) -> Result<Vec<Change>, ControlError> {
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    let control = &shared.distributed.control;
+    let Some(shard) = shards::open_shards(&catalog).first().copied() else { return Ok(Vec::new()) };
+    let mut corrections = Vec::new();
+    for name in shards::databases(change) {
+        // There is none after DROP DATABASE.
+        if let Some(collation) = shards::collation(control, shard, name).await? {
+            corrections.push(Change::AlterDatabase { name: name.to_owned(), collation });
+        }
+    }
+    for predicted in change.work.changes.iter().filter_map(as_replacement) {
+        let Change::ReplaceTable { database, name, columns, unique_keys, auto_increment } =
+            predicted
+        else {
+            continue;
+        };
+        let rows = texts(control.query(shard, &schema::columns_sql(&database, &name)).await?);
+        let Some(real) = schema::definition(rows, Vec::new()) else { continue };
+        if real.columns.iter().map(shape).eq(columns.iter().map(shape)) {
+            continue;
+        }
+        tracing::warn!(database, table = name, "the table differs from its dry run");
+        let correction = Change::ReplaceTable {
+            database,
+            name,
+            columns: real.columns,
+            unique_keys,
+            auto_increment,
+        };
+        let mut trial = catalog.clone();
+        let applies =
+            change.work.changes.iter().chain([&correction]).all(|one| trial.apply(one).is_ok());
+        // Without a way back, a refusal would leave the change unfinished for ever.
+        if change.work.back.is_some() || applies {
+            corrections.push(correction);
+        }
+    }
+    corrections.extend(shards::behind_rows(shared, change).await?);
+    Ok(corrections)
+}
+
+/// The definition of a new or altered table, as a [`Change::ReplaceTable`].
+fn as_replacement(change: &Change) -> Option<Change> {
+    match change {
+        Change::ReplaceTable { .. } => Some(change.clone()),
+        Change::CreateTable { table, .. } if table.view.is_none() => Some(Change::ReplaceTable {
+            database: table.database.clone(),
+            name: table.name.clone(),
+            columns: table.columns.clone(),
+            unique_keys: table.unique_keys.clone(),
+            auto_increment: table.auto_increment,
+        }),
+        _ => None,
+    }
+}
+
+/// What routing depends on.
+fn shape(column: &Column) -> (&str, &str, Option<&str>, bool) {
+    (&column.name, &column.column_type, column.collation.as_deref(), column.nullable)
+}

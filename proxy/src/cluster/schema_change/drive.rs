@@ -1,0 +1,596 @@
+//! One schema change from its first look to its end. Each step is in the catalog before it is made, and is made
+//! only by whoever drives it under a lease that lasts.
+//!
+//! Open transactions are waited for by the servers' own locks: when all shards have locked the tables at one time no
+//! transaction anywhere has used them, and since new statements wait none will. Then the locks go, and the shards change.
+
+use super::{
+    Ended, compare, fill, relocate,
+    shards::{self, Locks, ShardFailure, Way},
+};
+use crate::{
+    cluster::context::Shared,
+    error::{SqlError, number},
+};
+use shardline_backend::TextResult;
+use shardline_base::{Backoff, BackoffConfig};
+use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind};
+use shardline_model::{
+    catalog::Catalog,
+    change::{Applied, Change},
+    id::{Epoch, Incarnation, MoveId, ShardId},
+    moves::Wish,
+    schema::{SchemaChange, SchemaEnd, SchemaObject, SchemaStage, SchemaTold},
+};
+use shardline_txn_driver::fault::point;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+/// How long proxies may take to follow one step.
+const FOLLOW_MAX: Duration = Duration::from_secs(1);
+/// Between two looks at them.
+const LOOK_PAUSE: Duration = Duration::from_millis(2);
+/// Between attempts.
+const ATTEMPTS: BackoffConfig = BackoffConfig { first_ms: 20, longest_ms: 1_000 };
+/// Refusals of one shard, after others have done it, until it is undone where they have.
+const REFUSALS_MAX: u32 = 3;
+
+/// A schema change in the hands of this process.
+pub(super) struct Drive {
+    shared: Arc<Shared>,
+    id: MoveId,
+    me: Incarnation,
+    /// Until when its session waits for transactions, and whether it has gone; None when it was taken over.
+    asker: Option<(Instant, Arc<AtomicBool>)>,
+    attempts: Backoff,
+    /// Shards that have certainly gone this way.
+    done: BTreeMap<ShardId, Way>,
+    /// What the first of them had to say.
+    warnings: TextResult,
+    /// Why it is undone, or is not done yet.
+    error: Option<SqlError>,
+    refusals: u32,
+    /// Whether some shard may have been touched.
+    touched: bool,
+    /// Whether rows were brought, or some of them.
+    filled: bool,
+    /// No commit barrier is followed meanwhile.
+    at_rest: Option<tokio::sync::OwnedRwLockReadGuard<()>>,
+}
+
+/// What comes after a step.
+enum Next {
+    /// Another look at the catalog.
+    Look,
+    /// The same after a pause.
+    Pause,
+    /// It is over.
+    Over,
+}
+
+impl Drive {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        (id, me): (MoveId, Incarnation),
+        asker: Option<(Instant, Arc<AtomicBool>)>,
+    ) -> Self {
+        Self {
+            shared,
+            id,
+            me,
+            asker,
+            attempts: ATTEMPTS.build(),
+            done: BTreeMap::new(),
+            warnings: TextResult::default(),
+            error: None,
+            refusals: 0,
+            touched: false,
+            filled: false,
+            at_rest: None,
+        }
+    }
+
+    /// Until it is over, or somebody else's.
+    pub(super) async fn run(mut self) -> Ended {
+        loop {
+            let Some(change) = self.mine() else { break };
+            let next = match &change.stage {
+                SchemaStage::Waiting => self.wait(&change).await,
+                // It was left so: whoever locks goes on to the next stage at once.
+                SchemaStage::Locking => self.set(&change, SchemaStage::Waiting).await,
+                SchemaStage::Running { before, back } => self.shards(&change, before, *back).await,
+            };
+            match next {
+                Next::Look => {}
+                Next::Pause => tokio::time::sleep(self.attempts.next_delay()).await,
+                Next::Over => break,
+            }
+        }
+        match self.error {
+            Some(error) => Err(error),
+            None if self.shared.meta.catalog().schema_changes.contains_key(&self.id) => {
+                Err(SqlError::held_up(
+                    "its lease, which is lost: another proxy goes on with it (SHOW JOBS)",
+                ))
+            }
+            None => Ok(self.warnings),
+        }
+    }
+
+    /// The change, while it is this process's and its lease lasts.
+    fn mine(&self) -> Option<Arc<SchemaChange>> {
+        let serves = |lease: &Arc<shardline_meta_client::ProxyLease>| {
+            lease.incarnation() == self.me && lease.valid()
+        };
+        let serving = self.shared.lease.load().as_ref().is_some_and(serves);
+        let found = self.shared.meta.catalog().schema_changes.get(&self.id).cloned()?;
+        (serving && found.owner == self.me).then_some(found)
+    }
+
+    /// Nothing has been done: no transaction may use the tables, and proxies follow.
+    async fn wait(&mut self, change: &SchemaChange) -> Next {
+        if let Some(error) = self.given_up(change) {
+            self.error.get_or_insert(error);
+            return self.end(change, SchemaEnd::Undone).await;
+        }
+        self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
+        if self.shared.meta.catalog().barrier.is_some() {
+            self.at_rest = None;
+            return Next::Pause;
+        }
+        let locked = match change.tables.is_empty() || change.online {
+            true => Ok((change.since, self.locked(&BTreeSet::new()).await)),
+            false => self.lock(change).await,
+        };
+        let (since, locks) = match locked {
+            Ok((since, Ok(locks))) => (since, locks),
+            Ok((_, Err(why))) | Err(why) => {
+                tracing::debug!(schema_change = %self.id, why, "the tables cannot be locked yet");
+                self.at_rest = None;
+                self.back_to_waiting().await;
+                return Next::Pause;
+            }
+        };
+        let running = self.begin_running(change, since, locks).await;
+        if let Err(why) = running {
+            tracing::debug!(schema_change = %self.id, why, "the shards cannot begin yet");
+            self.at_rest = None;
+            self.back_to_waiting().await;
+            return Next::Pause;
+        }
+        Next::Look
+    }
+
+    /// New statements wait, and all tables are locked at one time.
+    async fn lock(
+        &mut self,
+        change: &SchemaChange,
+    ) -> Result<(Epoch, Result<Locks, String>), String> {
+        let since = self.change(change.since, SchemaStage::Locking).await?;
+        self.followed(since).await?;
+        Ok((since, self.locked(&change.tables).await))
+    }
+
+    async fn locked(
+        &self,
+        tables: &BTreeSet<shardline_model::id::TableId>,
+    ) -> Result<Locks, String> {
+        let catalog = Catalog::clone(&self.shared.meta.catalog());
+        Locks::take(&self.shared.distributed.control, &catalog, tables).await
+    }
+
+    /// The last step before the first shard. Until all proxies have followed it nothing is done.
+    async fn begin_running(
+        &mut self,
+        change: &SchemaChange,
+        since: Epoch,
+        locks: Locks,
+    ) -> Result<(), String> {
+        let control = self.shared.distributed.control.clone();
+        let looked = locks.look(&control, &change.objects).await;
+        let begun = match looked {
+            Ok(before) => match self.is_in_the_way(change, &before) {
+                Some(shard) => Err(format!("shard {shard} has something of its name")),
+                None => {
+                    let stage = SchemaStage::Running { before, back: false };
+                    self.change(since, stage).await
+                }
+            },
+            Err(error) => Err(error.to_string()),
+        };
+        let followed = match begun {
+            Ok(since) if !change.tables.is_empty() && !change.online => self.followed(since).await,
+            Ok(_) => Ok(()),
+            Err(why) => Err(why),
+        };
+        locks.release().await;
+        followed
+    }
+
+    /// A shard that has what is to be made.
+    fn is_in_the_way(
+        &mut self,
+        change: &SchemaChange,
+        before: &BTreeMap<ShardId, u64>,
+    ) -> Option<ShardId> {
+        let made = |change: &Change| {
+            let Change::CreateTable { table, .. } = change else { return None };
+            Some(SchemaObject::Table(table.database.clone(), table.name.clone()))
+        };
+        let makes = change.work.changes.iter().find_map(made)?;
+        let replaces =
+            change.work.changes.iter().any(|one| matches!(one, Change::DropTable { .. }));
+        let registers = change.work.told == SchemaTold::Again(vec![number::TABLE_EXISTS]);
+        if change.objects.len() != 1 || replaces || registers {
+            return None;
+        }
+        let absent = shards::absent(&change.objects);
+        let (shard, _) = before.iter().find(|(_, number)| **number != absent)?;
+        if let SchemaObject::Table(_, name) = &makes {
+            self.error = Some(SqlError::table_exists(name).on_shard(
+                &self.shared.meta.catalog().shard_name(*shard),
+                "that server has a table of this name which Shardline did not create, and nothing \
+                 was changed; choose another name, or rename the table on that server",
+            ));
+        }
+        Some(*shard)
+    }
+
+    /// Why it is not waited for any more.
+    fn given_up(&self, change: &SchemaChange) -> Option<SqlError> {
+        if let Some(error) = &self.error {
+            return Some(error.clone());
+        }
+        let by_hand = self.given_up_by_hand(change);
+        match &self.asker {
+            None => Some(SqlError::interrupted()),
+            Some(_) if by_hand.is_some() => by_hand,
+            Some((deadline, _)) if Instant::now() >= *deadline => {
+                Some(SqlError::held_up("open transactions on its tables"))
+            }
+            Some(_) => None,
+        }
+    }
+
+    /// Every shard goes forward or back. None that was touched is left as it is.
+    async fn shards(
+        &mut self,
+        change: &SchemaChange,
+        before: &BTreeMap<ShardId, u64>,
+        back: bool,
+    ) -> Next {
+        let way = if back { Way::Back } else { Way::Forward };
+        if self.at_rest.is_none() {
+            self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
+        }
+        // Whoever drove it before may not have waited for that.
+        if self.asker.is_none() && self.followed(change.since).await.is_err() {
+            return Next::Pause;
+        }
+        if self.arrive("schema.running").await.is_err() {
+            return Next::Pause;
+        }
+        let mut done = self.each_shard(change, before, way).await;
+        if done.is_ok() && way == Way::Forward {
+            done = self.behind_it(change, before.keys()).await;
+        }
+        match done {
+            Ok(()) => {
+                let end = if back { SchemaEnd::Undone } else { SchemaEnd::Done };
+                if self.arrive("schema.before_end").await.is_err() {
+                    return Next::Pause;
+                }
+                self.end(change, end).await
+            }
+            Err((shard, ShardFailure::Lost(reason))) => {
+                tracing::warn!(schema_change = %self.id, %shard, reason, "a shard is tried again");
+                Next::Pause
+            }
+            Err((shard, ShardFailure::Told(error))) => {
+                tracing::warn!(schema_change = %self.id, %shard, %error, "a shard has refused it");
+                self.refused(change, (shard, error), (before, back)).await
+            }
+        }
+    }
+
+    /// What follows on the shards that have done it.
+    async fn behind_it(
+        &mut self,
+        change: &SchemaChange,
+        shards: impl Iterator<Item = &ShardId> + Clone,
+    ) -> Result<(), (ShardId, ShardFailure)> {
+        for sql in &change.work.also {
+            for shard in shards.clone() {
+                let done = shards::run_own(&self.shared, *shard, &change.work, sql).await;
+                done.map_err(|failure| (*shard, failure))?;
+            }
+        }
+        if let [correction @ Change::CorrectCollations(..)] = change.work.changes.as_slice() {
+            let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
+            // No shard has changed unless rows have begun to move, and then nothing is refused.
+            self.done.clear();
+            return relocate::run(&self.shared, correction, again).await;
+        }
+        let Some(rows) = &change.work.fill else { return Ok(()) };
+        // The schemas are the same by now, and it may take long.
+        self.at_rest = None;
+        let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
+        let wanted = || self.given_up_by_hand(change).is_none();
+        let (shared, work, shards) = (&*self.shared, &*change.work, shards.copied().collect());
+        fill::fill(fill::Asked { shared, work, shards, again, wanted: &wanted }, rows).await
+    }
+
+    /// Whether its session or a person does not want it any more.
+    fn given_up_by_hand(&self, change: &SchemaChange) -> Option<SqlError> {
+        let catalog = self.shared.meta.catalog();
+        let cancelled =
+            catalog.jobs.get(&change.job).is_some_and(|job| job.state.wish == Wish::Cancel);
+        let gone = self.asker.as_ref().is_some_and(|(_, gone)| gone.load(Ordering::Relaxed));
+        (gone || cancelled).then(SqlError::interrupted)
+    }
+
+    /// A shard has refused it: undone where it was done, if that is possible.
+    async fn refused(
+        &mut self,
+        change: &SchemaChange,
+        (shard, error): (ShardId, SqlError),
+        (before, back): (&BTreeMap<ShardId, u64>, bool),
+    ) -> Next {
+        if back {
+            return Next::Pause;
+        }
+        let unknown = match change.work.told {
+            SchemaTold::Again(_) => self.asker.is_none(),
+            SchemaTold::ByDefinition => false,
+        };
+        let others = unknown || before.keys().any(|one| self.done.contains_key(one));
+        self.refusals += 1;
+        if others && change.work.back.is_none() && self.refusals < REFUSALS_MAX {
+            return Next::Pause;
+        }
+        let name = self.shared.meta.catalog().shard_name(shard);
+        let error = match (others, &change.work.back) {
+            (false, _) => error,
+            (true, Some(_)) => error.on_shard(&name, "undone on the others"),
+            // It goes on being tried: the others cannot go back.
+            (true, None) => {
+                self.tell(change, &error).await;
+                return Next::Pause;
+            }
+        };
+        self.error = Some(error);
+        if !others && self.asker.is_some() {
+            return self.end(change, SchemaEnd::Undone).await;
+        }
+        self.done.clear();
+        self.set(change, SchemaStage::Running { before: before.clone(), back: true }).await
+    }
+
+    /// The first shard by itself, then the others at once. What the first refuses was not done anywhere.
+    async fn each_shard(
+        &mut self,
+        change: &SchemaChange,
+        before: &BTreeMap<ShardId, u64>,
+        way: Way,
+    ) -> Result<(), (ShardId, ShardFailure)> {
+        let left = self.left(change, before, way).await?;
+        let Some((first, others)) = left.split_first() else { return Ok(()) };
+        let told = self.one_shard(change, *first, way).await.map_err(|error| (*first, error))?;
+        if self.done.is_empty() && way == Way::Forward {
+            self.warnings = told;
+        }
+        self.done.insert(*first, way);
+        if point("schema.shard_done", *first).await.is_err() {
+            return Err((*first, ShardFailure::Lost("a fault was asked for".into())));
+        }
+        let runs = others
+            .iter()
+            .map(|shard| async { (*shard, self.one_shard(change, *shard, way).await) });
+        let mut failed = None;
+        for (shard, done) in futures_util::future::join_all(runs).await {
+            match done {
+                Ok(_) => {
+                    self.done.insert(shard, way);
+                }
+                // What a server says weighs more than that another one says nothing.
+                Err(failure) => {
+                    let told = matches!(failed, Some((_, ShardFailure::Told(_))));
+                    if !told || matches!(failure, ShardFailure::Told(_)) {
+                        failed = Some((shard, failure));
+                    }
+                }
+            }
+        }
+        match failed {
+            None => {
+                self.joining(change, way).await;
+                Ok(())
+            }
+            Some(failed) => Err(failed),
+        }
+    }
+
+    /// The shards that are still to go this way, by what they are now where that tells.
+    async fn left(
+        &mut self,
+        change: &SchemaChange,
+        before: &BTreeMap<ShardId, u64>,
+        way: Way,
+    ) -> Result<Vec<ShardId>, (ShardId, ShardFailure)> {
+        let open: Vec<ShardId> =
+            before.keys().copied().filter(|shard| self.done.get(shard) != Some(&way)).collect();
+        let (Some(first), SchemaTold::ByDefinition) = (open.first(), &change.work.told) else {
+            return Ok(open);
+        };
+        if !std::mem::replace(&mut self.touched, true) && self.asker.is_some() {
+            return Ok(open);
+        }
+        // Whoever ran it before may be gone while a server is still at it: the locks wait for that.
+        let lost = |error: String| (*first, ShardFailure::Lost(error));
+        let catalog = Catalog::clone(&self.shared.meta.catalog());
+        let control = &self.shared.distributed.control;
+        let locks = Locks::take(control, &catalog, &change.tables).await.map_err(lost)?;
+        let now = locks.look(control, &change.objects).await;
+        locks.release().await;
+        let now = now.map_err(|error| lost(error.to_string()))?;
+        let is_done = |shard: &ShardId| now.get(shard) != before.get(shard);
+        for shard in &open {
+            match way {
+                Way::Forward if is_done(shard) => {
+                    self.done.insert(*shard, way);
+                }
+                Way::Back if !is_done(shard) => {
+                    self.done.insert(*shard, way);
+                }
+                Way::Forward | Way::Back => {}
+            }
+        }
+        Ok(open.into_iter().filter(|shard| self.done.get(shard) != Some(&way)).collect())
+    }
+
+    async fn one_shard(
+        &self,
+        change: &SchemaChange,
+        shard: ShardId,
+        way: Way,
+    ) -> Result<TextResult, ShardFailure> {
+        match shards::run(&self.shared, shard, &change.work, way).await {
+            Err(ShardFailure::Told(error)) if is_done_already(change, &error, way) => {
+                Ok(TextResult::default())
+            }
+            done => done,
+        }
+    }
+
+    /// Shards that come may not have all definitions yet; what they lack is brought to them.
+    async fn joining(&self, change: &SchemaChange, way: Way) {
+        let catalog = self.shared.meta.catalog();
+        let joining: Vec<ShardId> =
+            catalog.shards.keys().copied().filter(|shard| catalog.is_joining(*shard)).collect();
+        drop(catalog);
+        for shard in joining {
+            match self.one_shard(change, shard, way).await {
+                Ok(_) => {}
+                Err(ShardFailure::Told(error)) => {
+                    tracing::info!(%shard, %error, "a shard that joins gets this definition later");
+                }
+                Err(ShardFailure::Lost(reason)) => {
+                    tracing::info!(%shard, reason, "a shard that joins gets this definition later");
+                }
+            }
+        }
+    }
+
+    async fn end(&mut self, change: &SchemaChange, end: SchemaEnd) -> Next {
+        let mut also = Vec::new();
+        if end == SchemaEnd::Done {
+            match compare::corrections(&self.shared, change).await {
+                Ok(corrections) => also = corrections,
+                Err(_) => return Next::Pause,
+            }
+        }
+        let error = self.error.as_ref().map(|error| error.message_text());
+        let Some(now) = self.mine() else { return Next::Over };
+        let ended = Change::EndSchemaChange { id: self.id, from: now.since, end, also, error };
+        match self.shared.meta.propose(ended).await {
+            Ok(_) => Next::Over,
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Next::Look,
+            Err(ProposeError::Rejected(why))
+                if end == SchemaEnd::Done && change.work.back.is_some() =>
+            {
+                self.error = Some(SqlError::invalid_sharding(why.to_string()));
+                self.done.clear();
+                match &now.stage {
+                    SchemaStage::Running { before, .. } => {
+                        let stage = SchemaStage::Running { before: before.clone(), back: true };
+                        self.set(&now, stage).await
+                    }
+                    SchemaStage::Waiting | SchemaStage::Locking => Next::Pause,
+                }
+            }
+            Err(error) => {
+                tracing::warn!(schema_change = %self.id, %error, "its end cannot be written yet");
+                Next::Pause
+            }
+        }
+    }
+
+    async fn set(&mut self, change: &SchemaChange, stage: SchemaStage) -> Next {
+        match self.change(change.since, stage).await {
+            Ok(_) => Next::Look,
+            Err(why) => {
+                tracing::debug!(schema_change = %self.id, why, "a step cannot be written");
+                Next::Pause
+            }
+        }
+    }
+
+    async fn back_to_waiting(&mut self) {
+        let Some(now) = self.mine() else { return };
+        if now.stage != SchemaStage::Waiting {
+            let _ = self.change(now.since, SchemaStage::Waiting).await;
+        }
+    }
+
+    /// Says in the job what goes wrong.
+    async fn tell(&mut self, change: &SchemaChange, error: &SqlError) {
+        let error = Some(error.message_text());
+        let set = Change::SetSchemaChange {
+            id: self.id,
+            from: change.since,
+            owner: self.me,
+            stage: change.stage.clone(),
+            error,
+        };
+        let _ = self.shared.meta.propose(set).await;
+    }
+
+    async fn change(&self, from: Epoch, stage: SchemaStage) -> Result<Epoch, String> {
+        let change =
+            Change::SetSchemaChange { id: self.id, from, owner: self.me, stage, error: None };
+        let applied: Result<Applied, ProposeError> = self.shared.meta.propose(change).await;
+        applied.map(|applied| applied.epoch).map_err(|error| error.to_string())
+    }
+
+    /// Waits until every proxy acts by an epoch or a newer one, and none that is gone can act at all.
+    async fn followed(&self, since: Epoch) -> Result<(), String> {
+        let followed = async {
+            while !has_followed(&self.shared, since).await {
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+        };
+        let within = tokio::time::timeout(FOLLOW_MAX, followed).await;
+        within.map_err(|_| "a statement that began before is not over".to_owned())
+    }
+
+    async fn arrive(&self, name: &'static str) -> Result<(), shardline_txn_driver::fault::Fault> {
+        point(name, ShardId(0)).await
+    }
+}
+
+/// Whether a refusal says that a shard has it already, or has it no more.
+fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
+    match (way, &change.work.told) {
+        (Way::Forward, SchemaTold::Again(numbers)) => numbers.contains(&error.number),
+        (Way::Forward, SchemaTold::ByDefinition) => false,
+        (Way::Back, _) => UNDONE_ALREADY.contains(&error.number),
+    }
+}
+
+/// What a server says where there is nothing to be undone.
+const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
+
+/// Whether every proxy acts by an epoch or a newer one.
+pub(crate) async fn has_followed(shared: &Shared, since: Epoch) -> bool {
+    let Ok(status) = shared.meta.cluster_status().await else { return false };
+    let acknowledged =
+        status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));
+    let fenced = status.incarnations.iter().all(|one| one.state != IncarnationState::Ended);
+    status.confirmed && status.epoch >= since && acknowledged && fenced
+}

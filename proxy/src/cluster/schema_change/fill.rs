@@ -1,0 +1,247 @@
+//! Rows for another table, such as a global index that was made beside them: read page by page from the shards that have
+//! what they are made of, and written where they belong, while clients change both. A page's rows are locked until they are
+//! written, so nobody changes them in between. Whoever does it again begins anew.
+
+use super::{settings, shards::ShardFailure};
+use crate::{
+    cluster::context::Shared,
+    error::{SqlError, failure::BackendFailure},
+};
+use bytes::Bytes;
+use shardline_backend::{
+    ConnClass, PooledConnection, TextLimits, TextResult, Wanted, state::SqlLiteral,
+};
+use shardline_model::{
+    id::ShardId,
+    schema::{SchemaFill, SchemaWork},
+};
+use shardline_txn_driver::control::{DEADLOCK, DUPLICATE, LOCK_WAIT_TIMEOUT};
+use std::{collections::BTreeMap, time::Duration};
+
+/// What has failed, and where.
+type Failed = (ShardId, ShardFailure);
+
+/// How long a server waits for the lock of a row, in seconds. Whoever has it may wait for one of the page's.
+const LOCK_WAIT_S: i64 = 1;
+/// After that nothing is under way any more that was begun on a connection which is lost.
+const UNDER_WAY: Duration = Duration::from_millis(1_500);
+/// Between attempts at a page whose rows are locked by others.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The locks are those of the rows alone, and not of what is between them.
+const BEGIN: [&str; 2] = ["SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "START TRANSACTION"];
+
+/// How it is filled.
+pub(super) struct Asked<'s> {
+    pub(super) shared: &'s Shared,
+    pub(super) work: &'s SchemaWork,
+    /// All shards.
+    pub(super) shards: Vec<ShardId>,
+    /// Somebody may have begun it already.
+    pub(super) again: bool,
+    /// Whether anybody still wants it.
+    pub(super) wanted: &'s (dyn Fn() -> bool + Sync),
+}
+
+/// Fills the table.
+pub(super) async fn fill(asked: Asked<'_>, fill: &SchemaFill) -> Result<(), Failed> {
+    let Asked { shared, work, shards, again, wanted } = asked;
+    let mut filling = Filling { shared, work, wanted, connections: BTreeMap::new() };
+    if again {
+        tokio::time::sleep(UNDER_WAY).await;
+    }
+    for shard in shards {
+        filling.clear(shard, fill).await?;
+    }
+    for from in &fill.from {
+        let mut after = "1 = 1".to_owned();
+        while let Some(last) = filling.page(*from, fill, &after).await? {
+            after = format!("{} > {last}", fill.order);
+        }
+    }
+    Ok(())
+}
+
+struct Filling<'s> {
+    shared: &'s Shared,
+    work: &'s SchemaWork,
+    wanted: &'s (dyn Fn() -> bool + Sync),
+    connections: BTreeMap<(ShardId, Part), PooledConnection>,
+}
+
+/// What a connection is for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Reads,
+    Writes,
+}
+
+impl Filling<'_> {
+    /// Brings one page; the values of its last row, None behind the last page.
+    async fn page(
+        &mut self,
+        from: ShardId,
+        fill: &SchemaFill,
+        after: &str,
+    ) -> Result<Option<String>, Failed> {
+        let sql = fill.rows.replace("{after}", after);
+        loop {
+            let page = async {
+                for begin in BEGIN {
+                    self.run(from, Part::Reads, begin).await?;
+                }
+                let page = self.run(from, Part::Reads, &sql).await?;
+                let last = page.rows.last().map(|row| text(row, 2).map(str::to_owned));
+                let last = last.transpose().map_err(|error| (from, error))?;
+                self.write(from, fill, &page).await?;
+                // If its locks were lost it fails.
+                self.run(from, Part::Reads, "COMMIT").await?;
+                Ok(last)
+            };
+            let brought = page.await;
+            if !(self.wanted)() {
+                return Err((from, ShardFailure::Told(SqlError::interrupted())));
+            }
+            match brought {
+                Err((_, failure)) if is_lock(&failure) => {
+                    self.run(from, Part::Reads, "ROLLBACK").await?;
+                    tokio::time::sleep(PAUSE).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Writes a page's rows where they belong.
+    async fn write(
+        &mut self,
+        from: ShardId,
+        fill: &SchemaFill,
+        page: &TextResult,
+    ) -> Result<(), Failed> {
+        let mut parts: BTreeMap<ShardId, (String, String)> = BTreeMap::new();
+        for row in &page.rows {
+            let (owner, values, is_it) = read(row).map_err(|error| (from, error))?;
+            let (insert, delete) =
+                parts.entry(owner).or_insert_with(|| (fill.insert.clone(), fill.delete.clone()));
+            for (sql, more, between) in [(&mut *insert, values, ","), (&mut *delete, is_it, " OR ")]
+            {
+                if sql.ends_with(')') {
+                    sql.push_str(between);
+                }
+                sql.push_str(more);
+            }
+        }
+        for (shard, (insert, delete)) in parts {
+            match self.run(shard, Part::Writes, &insert).await {
+                Err((_, ShardFailure::Told(error))) if error.number == DUPLICATE => {}
+                done => {
+                    done?;
+                    continue;
+                }
+            }
+            // Rows that have changed since are there already. Nobody changes these now.
+            let again = ["START TRANSACTION", &delete, &insert, "COMMIT"];
+            for sql in again {
+                if let Err((_, failure)) = self.run(shard, Part::Writes, sql).await {
+                    if matches!(failure, ShardFailure::Told(_)) {
+                        self.run(shard, Part::Writes, "ROLLBACK").await?;
+                    }
+                    return Err((shard, named(failure, fill)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes away what an earlier attempt has brought. What clients have written meanwhile comes again with their rows.
+    async fn clear(&mut self, shard: ShardId, fill: &SchemaFill) -> Result<(), Failed> {
+        let sql = format!("{}1 = 1", fill.delete);
+        loop {
+            match self.run(shard, Part::Writes, &sql).await {
+                Err((_, failure)) if is_lock(&failure) && (self.wanted)() => {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                done => return done.map(|_| ()),
+            }
+        }
+    }
+
+    async fn run(&mut self, shard: ShardId, part: Part, sql: &str) -> Result<TextResult, Failed> {
+        let done = self.run_on(shard, part, sql).await;
+        done.map_err(|failure| {
+            if matches!(failure, ShardFailure::Lost(_)) {
+                self.connections.remove(&(shard, part));
+            }
+            (shard, failure)
+        })
+    }
+}
+
+impl Filling<'_> {
+    async fn run_on(
+        &mut self,
+        shard: ShardId,
+        part: Part,
+        sql: &str,
+    ) -> Result<TextResult, ShardFailure> {
+        let connection = match self.connections.remove(&(shard, part)) {
+            Some(connection) => connection,
+            None => self.connect(shard).await?,
+        };
+        let connection = self.connections.entry((shard, part)).or_insert(connection);
+        let done = match sql.starts_with("SELECT ") {
+            true => connection.query_rows(sql.as_bytes(), TextLimits::default()).await,
+            false => connection.query_ok(sql.as_bytes()).await.map(|_| TextResult::default()),
+        };
+        done.map_err(failure)
+    }
+
+    async fn connect(&self, shard: ShardId) -> Result<PooledConnection, ShardFailure> {
+        let mut state = settings::state_for_undo(&self.work.settings);
+        let waits = SqlLiteral::integer(LOCK_WAIT_S);
+        let set = state.set_variable("innodb_lock_wait_timeout", waits);
+        set.map_err(|error| ShardFailure::Lost(error.to_string()))?;
+        let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
+        let wanted = Wanted::from(class);
+        let connection = self.shared.pools.checkout(shard, wanted).await;
+        let mut connection = connection.map_err(|error| ShardFailure::Lost(error.to_string()))?;
+        // It was opened on a thread that serves no session: none gets it.
+        connection.set_scratch(true);
+        connection.apply(&state).await.map_err(failure)?;
+        Ok(connection)
+    }
+}
+
+fn failure(error: impl Into<BackendFailure>) -> ShardFailure {
+    match error.into() {
+        BackendFailure::Told(error) => ShardFailure::Told(error),
+        BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
+    }
+}
+
+fn is_lock(failure: &ShardFailure) -> bool {
+    let ShardFailure::Told(error) = failure else { return false };
+    [DEADLOCK, LOCK_WAIT_TIMEOUT].contains(&error.number)
+}
+
+fn named(failure: ShardFailure, fill: &SchemaFill) -> ShardFailure {
+    match failure {
+        ShardFailure::Told(error) if error.number == DUPLICATE => {
+            ShardFailure::Told(error.for_key(&fill.key))
+        }
+        failure => failure,
+    }
+}
+
+/// Whose it is, its values, and what is true for it alone.
+fn read(row: &[Option<Bytes>]) -> Result<(ShardId, &str, &str), ShardFailure> {
+    let owner = text(row, 0)?.parse().ok().map(ShardId);
+    let owner = owner.ok_or_else(|| ShardFailure::Lost("a row has no owner".into()))?;
+    Ok((owner, text(row, 1)?, text(row, 3)?))
+}
+
+fn text(row: &[Option<Bytes>], at: usize) -> Result<&str, ShardFailure> {
+    let value = row.get(at).and_then(Option::as_ref);
+    let value = value.and_then(|value| std::str::from_utf8(value).ok());
+    value.ok_or_else(|| ShardFailure::Lost("a server sent a row of another shape".into()))
+}

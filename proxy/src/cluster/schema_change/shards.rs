@@ -1,0 +1,352 @@
+//! What a schema change does on the shards: locks that say that no transaction uses its tables, the definitions
+//! as a number, and the statement itself.
+
+use super::settings;
+use crate::{
+    cluster::{
+        context::Shared,
+        schema::{WARNINGS_SQL, quoted},
+    },
+    error::{SqlError, failure::BackendFailure},
+};
+use shardline_backend::{ConnClass, TextLimits, TextResult, Wanted, state::SessionState};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    id::{ShardId, TableId},
+    schema::{SchemaChange, SchemaObject, SchemaWork},
+};
+use shardline_router::utf8_literal;
+use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a server waits for transactions on a table before it says that it cannot lock it. Servers count in seconds.
+const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
+
+const NO_SUCH_TABLE: u16 = 1146;
+
+/// Why a shard has not done something.
+pub(super) enum ShardFailure {
+    /// The server has refused it.
+    Told(SqlError),
+    /// It may have been done.
+    Lost(String),
+}
+
+/// Which of the two statements.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// The client's.
+    Forward,
+    /// What undoes it.
+    Back,
+}
+
+/// Locks on the tables of a schema change, on all shards that are asked anything.
+pub(super) struct Locks {
+    shards: Vec<(ShardId, ControlConnection)>,
+    tables: bool,
+}
+
+impl Locks {
+    /// Takes all of them, or none.
+    pub(super) async fn take(
+        control: &Control,
+        catalog: &Catalog,
+        tables: &BTreeSet<TableId>,
+    ) -> Result<Self, String> {
+        let names = tables.iter().filter_map(|table| catalog.table_by_id(*table));
+        // Views have no rows, and cannot be locked once their tables are gone.
+        let names = names.filter(|table| !table.is_view());
+        let tables: Vec<(&str, &str)> = names.map(|one| (&*one.database, &*one.name)).collect();
+        let names: Vec<String> = tables.iter().map(|table| write_lock(*table)).collect();
+        let sql = format!("LOCK TABLES {}", names.join(", "));
+        let shards = open_shards(catalog);
+        let taken = shards.iter().map(|shard| async {
+            let mut connection = control.connection(*shard).await?;
+            if !names.is_empty() {
+                connection.query(LOCK_WAIT).await?;
+                match connection.query(&sql).await {
+                    // Somebody has dropped one there: nobody uses it.
+                    Err(error) if error.number() == Some(NO_SUCH_TABLE) => {
+                        lock_those_there(&mut connection, &tables).await?;
+                    }
+                    locked => drop(locked?),
+                }
+            }
+            Ok::<_, ControlError>((*shard, connection))
+        });
+        let mut locks = Locks { shards: Vec::new(), tables: !names.is_empty() };
+        let mut failed = None;
+        for taken in futures_util::future::join_all(taken).await {
+            match taken {
+                Ok(lock) => locks.shards.push(lock),
+                Err(error) => {
+                    failed = Some(error.to_string());
+                }
+            }
+        }
+        match failed {
+            None => Ok(locks),
+            Some(failed) => {
+                locks.release().await;
+                Err(failed)
+            }
+        }
+    }
+
+    /// The definitions on all shards. A connection that has locked tables is shown no others, so it is another
+    /// one that looks.
+    pub(super) async fn look(
+        &self,
+        control: &Control,
+        objects: &BTreeSet<SchemaObject>,
+    ) -> Result<BTreeMap<ShardId, u64>, ControlError> {
+        let looks = self.shards.iter().map(|(shard, _)| async {
+            let mut connection = control.connection(*shard).await?;
+            let number = look(&mut connection, objects).await?;
+            connection.release();
+            Ok::<_, ControlError>((*shard, number))
+        });
+        futures_util::future::try_join_all(looks).await.map(|found| found.into_iter().collect())
+    }
+
+    /// Gives them back. Connections with locks are closed: they wait for locks in their own way.
+    pub(super) async fn release(self) {
+        let tables = self.tables;
+        let given = self.shards.into_iter().map(|(_, mut connection)| async move {
+            if tables {
+                let _ = connection.query("UNLOCK TABLES").await;
+            } else {
+                connection.release();
+            }
+        });
+        futures_util::future::join_all(given).await;
+    }
+}
+
+fn write_lock((database, table): (&str, &str)) -> String {
+    format!("{}.{} WRITE", quoted(database), quoted(table))
+}
+
+/// Locks the tables that a shard has.
+async fn lock_those_there(
+    connection: &mut ControlConnection,
+    tables: &[(&str, &str)],
+) -> Result<(), ControlError> {
+    let mut there = Vec::new();
+    for (database, table) in tables {
+        let sql = format!(
+            "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+            utf8_literal(database),
+            utf8_literal(table)
+        );
+        if first_text(&connection.query(&sql).await?, 0).is_some_and(|count| count != "0") {
+            there.push(write_lock((database, table)));
+        }
+    }
+    if !there.is_empty() {
+        connection.query(&format!("LOCK TABLES {}", there.join(", "))).await?;
+    }
+    Ok(())
+}
+
+/// Those that have every definition.
+pub(super) fn open_shards(catalog: &Catalog) -> Vec<ShardId> {
+    catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect()
+}
+
+/// The definitions of some objects on a shard, as a number that tells them from others.
+async fn look(
+    connection: &mut ControlConnection,
+    objects: &BTreeSet<SchemaObject>,
+) -> Result<u64, ControlError> {
+    let mut number = FNV_BASIS;
+    for object in objects {
+        let definition = match object {
+            SchemaObject::Database(name) => {
+                let sql = format!(
+                    "SELECT default_collation_name FROM information_schema.schemata \
+                     WHERE schema_name = {}",
+                    utf8_literal(name)
+                );
+                first_text(&connection.query(&sql).await?, 0)
+            }
+            SchemaObject::Table(database, name) => {
+                let sql = format!("SHOW CREATE TABLE {}.{}", quoted(database), quoted(name));
+                match connection.query(&sql).await {
+                    Ok(rows) => first_text(&rows, 1).map(|text| without_counter(&text)),
+                    Err(error) if error.number().is_some_and(|one| ABSENT.contains(&one)) => None,
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        number = fnv(number, definition.as_deref().unwrap_or("\0").as_bytes());
+        number = fnv(number, b"\n");
+    }
+    Ok(number)
+}
+
+/// Errors of a table or database that is not there.
+const ABSENT: [u16; 2] = [NO_SUCH_TABLE, 1049];
+
+/// What the number is of objects none of which is there.
+pub(super) fn absent(objects: &BTreeSet<SchemaObject>) -> u64 {
+    objects.iter().fold(FNV_BASIS, |number, _| fnv(fnv(number, b"\0"), b"\n"))
+}
+
+fn first_text(rows: &TextResult, column: usize) -> Option<String> {
+    let value = rows.rows.first()?.get(column)?.as_ref()?;
+    Some(String::from_utf8_lossy(value).into_owned())
+}
+
+/// How a definition says the next generated number.
+const COUNTER: &str = " AUTO_INCREMENT=";
+
+/// Where a definition says it: from the word's space to behind the number.
+fn counter(text: &str) -> Option<std::ops::Range<usize>> {
+    let end = text.rfind("\n)")?;
+    let at = end + text[end..].find(COUNTER)?;
+    let digits = text[at + COUNTER.len()..].bytes().take_while(u8::is_ascii_digit).count();
+    Some(at..at + COUNTER.len() + digits)
+}
+
+/// A definition without the next generated number, which changes by itself.
+pub(crate) fn without_counter(text: &str) -> String {
+    match counter(text) {
+        Some(counter) => format!("{}{}", &text[..counter.start], &text[counter.end..]),
+        None => text.to_owned(),
+    }
+}
+
+/// Where the numbers of tables go on that have rows with higher ones than the change asks for: servers go on behind their
+/// rows.
+pub(super) async fn behind_rows(
+    shared: &Shared,
+    change: &SchemaChange,
+) -> Result<Vec<Change>, ControlError> {
+    let mut restarts = Vec::new();
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    // A new table has no rows.
+    for (database, name, next) in change.restarts().filter(|_| !change.tables.is_empty()) {
+        let sql = format!("SHOW CREATE TABLE {}.{}", quoted(database), quoted(name));
+        let mut highest = next;
+        for shard in open_shards(&catalog) {
+            let rows = shared.distributed.control.query(shard, &sql).await?;
+            let text = first_text(&rows, 1).unwrap_or_default();
+            let own =
+                counter(&text).and_then(|at| text[at.start + COUNTER.len()..at.end].parse().ok());
+            highest = highest.max(own.unwrap_or(1));
+        }
+        if highest > next {
+            let (database, name) = (database.to_owned(), name.to_owned());
+            restarts.push(Change::RestartSequence { database, name, next: highest });
+        }
+    }
+    Ok(restarts)
+}
+
+/// FNV-1a, of 64 bits: the same on every proxy.
+fn fnv(number: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(number, |number, byte| (number ^ u64::from(*byte)).wrapping_mul(FNV_PRIME))
+}
+
+const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+/// Runs a statement of the cluster's own on a shard, as the proxy's sessions do.
+pub(super) async fn run_own(
+    shared: &Shared,
+    shard: ShardId,
+    work: &SchemaWork,
+    sql: &str,
+) -> Result<(), ShardFailure> {
+    let state = settings::state_for_undo(&work.settings);
+    send(shared, shard, &state, sql.as_bytes()).await.map(|_| ())
+}
+
+/// Runs one of the statements on a shard, under the session's settings and as the proxy's sessions do.
+/// What the server has to say of it comes back.
+pub(super) async fn run(
+    shared: &Shared,
+    shard: ShardId,
+    work: &SchemaWork,
+    way: Way,
+) -> Result<TextResult, ShardFailure> {
+    let (state, sql) = match (way, &work.back) {
+        (Way::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
+        (Way::Back, Some(back)) => (settings::state_for_undo(&work.settings), back.as_bytes()),
+        (Way::Back, None) => return Ok(TextResult::default()),
+    };
+    send(shared, shard, &state, sql).await
+}
+
+async fn send(
+    shared: &Shared,
+    shard: ShardId,
+    state: &SessionState,
+    sql: &[u8],
+) -> Result<TextResult, ShardFailure> {
+    let class = ConnClass { database: state.database().is_some(), ..ConnClass::default() };
+    let wanted = Wanted::from(class);
+    let connection = shared.pools.checkout(shard, wanted).await;
+    let mut connection = connection.map_err(|error| match BackendFailure::from(error) {
+        // Nothing was sent, and it may be there again soon.
+        BackendFailure::Told(error) => ShardFailure::Lost(error.message_text()),
+        BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
+    })?;
+    let done = run_on(&mut connection, state, sql).await;
+    // It was opened on a thread that serves no session.
+    connection.poison();
+    done
+}
+
+async fn run_on(
+    connection: &mut shardline_backend::PooledConnection,
+    state: &SessionState,
+    sql: &[u8],
+) -> Result<TextResult, ShardFailure> {
+    let failure = |error| match BackendFailure::from(error) {
+        BackendFailure::Told(error) => ShardFailure::Told(error),
+        BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
+    };
+    connection.apply(state).await.map_err(failure)?;
+    let ok = connection.query_ok(sql).await.map_err(failure)?;
+    if ok.warnings == 0 {
+        return Ok(TextResult::default());
+    }
+    let warnings = connection.query_rows(WARNINGS_SQL, TextLimits::default()).await;
+    Ok(warnings.unwrap_or_default())
+}
+
+/// The default collation of a database on a shard.
+pub(super) async fn collation(
+    control: &Control,
+    shard: ShardId,
+    database: &str,
+) -> Result<Option<String>, ControlError> {
+    let sql = crate::cluster::schema::collation_sql(database);
+    Ok(first_text(&control.query(shard, &sql).await?, 0))
+}
+
+/// The databases of a schema change that is one of databases.
+pub(super) fn databases(change: &SchemaChange) -> impl Iterator<Item = &str> {
+    change.objects.iter().filter_map(|object| match object {
+        SchemaObject::Database(name) => Some(name.as_str()),
+        SchemaObject::Table(..) => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_number_is_no_part_of_a_definition() {
+        let text = "CREATE TABLE `t` (\n  `a` int COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=latin1";
+        let without = without_counter(text);
+        assert!(without.ends_with(") ENGINE=InnoDB DEFAULT CHARSET=latin1"));
+        assert!(without.contains("' AUTO_INCREMENT=7'"));
+        assert_eq!(without_counter(&without), without);
+    }
+}

@@ -1,0 +1,78 @@
+//! The share of reads that are run twice to compare two plans, and what that found.
+
+use metrics::{Counter, counter};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The whole: a share of one is written as so many.
+pub(crate) const WHOLE: u64 = 1_000_000;
+
+/// A share of reads, in millionths.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Share(u64);
+
+impl Share {
+    /// That of a number from 0 to 1.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let text = text.trim().trim_matches(['\'', '"']);
+        if text.eq_ignore_ascii_case("default") {
+            return Some(Self::default());
+        }
+        let share: f64 = text.parse().ok()?;
+        (0.0..=1.0).contains(&share).then(|| Share((share * WHOLE as f64).round() as u64))
+    }
+}
+
+impl std::fmt::Display for Share {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.0 as f64 / WHOLE as f64)
+    }
+}
+
+/// What a proxy's checks have found.
+pub(crate) struct SelfChecks {
+    /// The share of sessions that have set none.
+    share: AtomicU64,
+    /// Grows by the share with each read; each whole is a read to be checked.
+    due: AtomicU64,
+    /// Reads that were checked, and those whose answers differed, for SHOW STATUS.
+    pub(crate) checked: AtomicU64,
+    pub(crate) different: AtomicU64,
+    pub(crate) counted: [Counter; 3],
+}
+
+impl Default for SelfChecks {
+    fn default() -> Self {
+        let outcome = |outcome: &'static str| counter!("shardline_proxy_self_checks_total", "outcome" => outcome);
+        Self {
+            share: AtomicU64::new(0),
+            due: AtomicU64::new(0),
+            checked: AtomicU64::new(0),
+            different: AtomicU64::new(0),
+            counted: [outcome("same"), outcome("different"), outcome("given_up")],
+        }
+    }
+}
+
+impl SelfChecks {
+    pub(crate) fn share(&self) -> Share {
+        Share(self.share.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_share(&self, share: Share) {
+        self.share.store(share.0, Ordering::Relaxed);
+    }
+
+    /// Whether the next read is one of those to be checked.
+    pub(crate) fn is_due(&self, share: Share) -> bool {
+        share.0 > 0 && {
+            let before = self.due.fetch_add(share.0, Ordering::Relaxed);
+            (before + share.0) / WHOLE > before / WHOLE
+        }
+    }
+
+    pub(crate) fn found(&self, same: bool) {
+        self.checked.fetch_add(1, Ordering::Relaxed);
+        self.different.fetch_add(u64::from(!same), Ordering::Relaxed);
+        self.counted[usize::from(!same)].increment(1);
+    }
+}

@@ -1,0 +1,118 @@
+//! Runs the proxy's own statements on a shard, outside the session's transaction.
+
+use super::transaction::Access;
+use crate::{
+    error::failure::{BackendFailure, Failure},
+    execute::Executor,
+};
+use shardline_backend::{PooledConnection, TextLimits, TextResult};
+use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_wire::OkPacket;
+use smallvec::SmallVec;
+
+impl Executor {
+    pub(crate) async fn on_shard(
+        &mut self,
+        shard: ShardId,
+        sql: &[u8],
+    ) -> Result<OkPacket, Failure> {
+        let mut connection = self.connection(shard).await?;
+        let done = async {
+            connection.apply(&self.state).await?;
+            Ok::<_, BackendFailure>(connection.query_ok(sql).await?)
+        };
+        match done.await {
+            Ok(ok) => {
+                if ok.warnings > 0 && self.diagnostics.count() == 0 {
+                    self.fetch_warnings(&mut connection, ok.warnings).await;
+                }
+                self.hold_or_release(connection);
+                Ok(ok)
+            }
+            Err(BackendFailure::Lost(reason)) => {
+                drop(connection);
+                Err(self.lost(shard, Access::WRITE, BackendFailure::Lost(reason)).await)
+            }
+            Err(BackendFailure::Told(error)) => {
+                self.hold_or_release(connection);
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Asks with a text of the proxy's own: it and its answer are in UTF-8, whatever the session reads.
+    pub(crate) async fn ask_shard(
+        &mut self,
+        shard: ShardId,
+        sql: &str,
+    ) -> Result<TextResult, Failure> {
+        let lifted = self.lift_limits();
+        let own = self.state.names().clone();
+        self.state.set_names(own.in_utf8());
+        let asked = self.ask_shard_bytes(shard, sql.as_bytes()).await;
+        self.state.set_names(own);
+        self.restore_limits(lifted);
+        asked
+    }
+
+    /// The same with a client's own text.
+    pub(crate) async fn ask_shard_bytes(
+        &mut self,
+        shard: ShardId,
+        sql: &[u8],
+    ) -> Result<TextResult, Failure> {
+        let mut connection = self.connection(shard).await?;
+        let asked = async {
+            connection.apply(&self.state).await?;
+            let limits = TextLimits::default();
+            Ok::<_, BackendFailure>(connection.query_rows(sql, limits).await?)
+        };
+        let asked = asked.await;
+        self.put_back(connection, asked).await
+    }
+}
+
+impl Executor {
+    /// The shards that may run a statement that any shard can run, best first: a session
+    /// stays with one shard, so that its state is applied there already.
+    pub(crate) fn any_shards(&self, catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
+        // One that has no rows would say so of tables that have.
+        let asked = |shard: &ShardId| !catalog.is_joining(*shard) && !catalog.is_computing(*shard);
+        let preferred = self.transaction.preferred().filter(asked);
+        if let Some(shard) = preferred {
+            return SmallVec::from_slice(&[shard]);
+        }
+        let mut shards: SmallVec<[ShardId; 4]> =
+            catalog.shards.keys().copied().filter(asked).collect();
+        if !shards.is_empty() {
+            let first = self.registration.id as usize % shards.len();
+            shards.rotate_left(first);
+        }
+        shards
+    }
+}
+
+impl Executor {
+    /// Gives a connection back after a question that is no statement of the client's.
+    pub(crate) async fn put_back<T>(
+        &mut self,
+        connection: PooledConnection,
+        asked: Result<T, BackendFailure>,
+    ) -> Result<T, Failure> {
+        match asked {
+            Err(BackendFailure::Lost(reason)) => {
+                let shard = connection.shard();
+                drop(connection);
+                Err(self.lost(shard, Access::READ, BackendFailure::Lost(reason)).await)
+            }
+            Ok(value) => {
+                self.hold_or_release(connection);
+                Ok(value)
+            }
+            Err(BackendFailure::Told(error)) => {
+                self.hold_or_release(connection);
+                Err(error.into())
+            }
+        }
+    }
+}

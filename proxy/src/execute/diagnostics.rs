@@ -1,0 +1,348 @@
+//! What SHOW WARNINGS and SHOW ERRORS say about the last statement. No I/O.
+
+use super::answer::Table;
+use crate::error::SqlError;
+use bytes::Bytes;
+use shardline_backend::TextResult;
+use shardline_router::lexer::{Lexer, SqlMode};
+use shardline_wire::value::ColumnType;
+
+/// Conditions kept for one statement, whatever `max_error_count` says.
+const CONDITIONS_MAX: usize = 4_096;
+/// Room for them that stays between statements.
+const CONDITIONS_ROOM: usize = 64;
+/// Statements behind which MariaDB has the conditions of before, unless they read a table or have their own.
+const KEEPING: [&str; 14] = [
+    "SELECT",
+    "DO",
+    "SET",
+    "USE",
+    "BEGIN",
+    "START",
+    "COMMIT",
+    "ROLLBACK",
+    "SAVEPOINT",
+    "RELEASE",
+    "PREPARE",
+    "EXECUTE",
+    "DEALLOCATE",
+    "KILL",
+];
+
+/// How grave a condition is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Level {
+    /// The statement failed.
+    Error,
+    /// It did something that may not be meant.
+    Warning,
+    /// Good to know.
+    Note,
+}
+
+impl Level {
+    fn name(self) -> &'static str {
+        match self {
+            Level::Error => "Error",
+            Level::Warning => "Warning",
+            Level::Note => "Note",
+        }
+    }
+
+    fn of(name: &[u8]) -> Self {
+        match name {
+            b"Error" => Level::Error,
+            b"Note" => Level::Note,
+            _ => Level::Warning,
+        }
+    }
+}
+
+/// One line of SHOW WARNINGS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// How grave.
+    pub(crate) level: Level,
+    /// Number.
+    pub(crate) code: u16,
+    /// Text.
+    pub(crate) message: Vec<u8>,
+    /// The row of the statement that it is about, or one before that; 0 where none is known.
+    row: u64,
+}
+
+/// The conditions of the last statement, or of the last one that has not kept those before it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Diagnostics {
+    conditions: Vec<Condition>,
+    /// How many there were, also those that were not kept.
+    count: usize,
+    /// They are those of an earlier statement, and go with the first one of this.
+    are_earlier: bool,
+}
+
+impl Diagnostics {
+    fn own(&self) -> impl DoubleEndedIterator<Item = &Condition> {
+        self.conditions.iter().filter(|_| !self.are_earlier)
+    }
+
+    /// The number of the error that the last statement ended with.
+    pub(crate) fn last_error(&self) -> Option<u16> {
+        self.own().rfind(|one| one.level == Level::Error).map(|one| one.code)
+    }
+
+    /// The last warning: its number and text.
+    pub(crate) fn last_warning(&self) -> Option<(u16, &[u8])> {
+        let last = self.own().rfind(|one| one.level == Level::Warning)?;
+        Some((last.code, &last.message))
+    }
+
+    /// A statement of this text begins.
+    #[inline]
+    pub(crate) fn begin(&mut self, sql: &[u8], mode: SqlMode) {
+        match self.count {
+            0 => {}
+            _ if keeps_conditions(sql, mode) => self.are_earlier = true,
+            _ => self.clear(),
+        }
+    }
+
+    /// None are left.
+    pub(crate) fn clear(&mut self) {
+        self.conditions.clear();
+        self.conditions.shrink_to(CONDITIONS_ROOM);
+        (self.count, self.are_earlier) = (0, false);
+    }
+
+    /// How many the last statement had, as the OK packet says it.
+    pub(crate) fn count(&self) -> u16 {
+        if self.are_earlier { 0 } else { self.counts().0 }
+    }
+
+    /// `@@warning_count` and `@@error_count`.
+    pub(crate) fn counts(&self) -> (u16, u16) {
+        let errors = self.conditions.iter().filter(|one| one.level == Level::Error).count();
+        let clip = |count| u16::try_from(count).unwrap_or(u16::MAX);
+        (clip(self.count), clip(errors))
+    }
+
+    /// Whether the statement has raised a condition with this number.
+    pub(crate) fn has(&self, code: u16) -> bool {
+        self.own().any(|one| one.code == code)
+    }
+
+    /// Removes the conditions with this number.
+    pub(crate) fn remove(&mut self, code: u16) {
+        let before = self.conditions.len();
+        self.conditions.retain(|one| one.code != code);
+        self.count = self.count.saturating_sub(before - self.conditions.len());
+    }
+
+    /// Adds one.
+    pub(crate) fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
+        self.count_only(1);
+        if self.conditions.len() < CONDITIONS_MAX {
+            self.conditions.push(Condition { level, code, message: message.into(), row: 0 });
+        }
+    }
+
+    /// The statement failed.
+    pub(crate) fn error(&mut self, error: &SqlError) {
+        self.push(Level::Error, error.number, error.message.clone());
+    }
+
+    /// Adds the rows of a shard's SHOW WARNINGS.
+    pub(crate) fn extend(&mut self, result: TextResult) {
+        for row in result.rows {
+            let mut values = row.into_iter().map(Option::unwrap_or_default);
+            let (level, code, message) = (values.next(), values.next(), values.next());
+            let level = Level::of(&level.unwrap_or_default());
+            let code =
+                code.as_deref().and_then(|code| std::str::from_utf8(code).ok()?.parse().ok());
+            self.push(level, code.unwrap_or(0), message.unwrap_or_default().to_vec());
+        }
+    }
+
+    /// Adds those of another part of the statement.
+    pub(crate) fn append(&mut self, other: &Diagnostics) {
+        let room = CONDITIONS_MAX.saturating_sub(self.conditions.len());
+        self.conditions.extend(other.conditions.iter().take(room).cloned());
+        self.count += other.count;
+    }
+
+    /// How many are kept.
+    pub(crate) fn len(&self) -> usize {
+        self.conditions.len()
+    }
+
+    /// Those from `first` on tell of rows by their numbers in a part of a statement: `numbers` are
+    /// those that the rows have in all of it.
+    pub(crate) fn renumber(&mut self, first: usize, numbers: &[u64]) {
+        let mut row = numbers.first().copied().unwrap_or(0);
+        for condition in self.conditions.iter_mut().skip(first) {
+            row = renumber(&mut condition.message, numbers).unwrap_or(row);
+            condition.row = row;
+        }
+    }
+
+    /// Those from `first` on are of several parts, and come in the order of their rows.
+    pub(crate) fn order_by_rows(&mut self, first: usize) {
+        if let Some(conditions) = self.conditions.get_mut(first..) {
+            conditions.sort_by_key(|condition| condition.row);
+        }
+    }
+
+    /// Only so many are shown.
+    pub(crate) fn keep_first(&mut self, count: usize) {
+        self.conditions.truncate(count);
+    }
+
+    /// They could not be fetched: only their number is known.
+    pub(crate) fn count_only(&mut self, count: u16) {
+        if self.are_earlier && count > 0 {
+            self.clear();
+        }
+        self.count += usize::from(count);
+    }
+
+    /// The answer to SHOW WARNINGS or SHOW ERRORS.
+    pub(crate) fn table(&self, errors_only: bool, offset: u64, limit: Option<u64>) -> Table {
+        let table = Table::of_text(&["Level", "Code", "Message"]);
+        let mut table = table.with_kind(1, ColumnType::Long, true);
+        let wanted = |condition: &&Condition| !errors_only || condition.level == Level::Error;
+        let clip = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let chosen = self.conditions.iter().filter(wanted).skip(clip(offset));
+        for condition in chosen.take(clip(limit.unwrap_or(u64::MAX))) {
+            table.rows.push(vec![
+                Some(condition.level.name().into()),
+                Some(condition.code.to_string().into_bytes()),
+                Some(condition.message.clone()),
+            ]);
+        }
+        table
+    }
+
+    /// The answer to SHOW COUNT(*) WARNINGS or ERRORS.
+    pub(crate) fn count_table(&self, errors_only: bool) -> Table {
+        let (name, count) = if errors_only {
+            let errors = self.conditions.iter().filter(|found| found.level == Level::Error);
+            ("@@session.error_count", errors.count())
+        } else {
+            ("@@session.warning_count", self.count)
+        };
+        let mut table = Table::of_text(&[name]).with_integer(0);
+        table.push([Some(count.to_string())]);
+        table
+    }
+}
+
+/// Whether a statement leaves the conditions of the one before. On MySQL it has to ask for their number.
+fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
+    let reads = |at| tokens.is_keyword(at, "FROM") && !tokens.is_keyword(at + 1, "DUAL");
+    let counts = |at| {
+        let name = tokens.text(at).to_ascii_lowercase();
+        name.starts_with(b"@@")
+            && (name.ends_with(b"warning_count") || name.ends_with(b"error_count"))
+    };
+    KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
+        && !(0..tokens.len()).any(reads)
+        && (mode.is_mariadb() || (0..tokens.len()).any(counts))
+}
+
+/// Gives the row that a message tells of its number in the whole statement, and returns that. `numbers` are those of the
+/// rows that the server has got.
+pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
+    const BEFORE: &[u8] = b" at row ";
+    let start = match memchr::memmem::rfind(message, BEFORE) {
+        Some(at) => at + BEFORE.len(),
+        None if message.starts_with(b"Row ") => b"Row ".len(),
+        None => return None,
+    };
+    let end = start + message[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let row: usize = std::str::from_utf8(&message[start..end]).ok()?.parse().ok()?;
+    let number = *numbers.get(row.checked_sub(1)?)?;
+    message.splice(start..end, number.to_string().into_bytes());
+    Some(number)
+}
+
+/// Adds the figures of the info texts of several shards' OK packets (`Records: 2
+/// Duplicates: 0  Warnings: 0`); None when their words differ.
+pub(crate) fn add_infos(infos: &[Bytes]) -> Option<String> {
+    let words = |info: &Bytes| -> Option<Vec<String>> {
+        Some(std::str::from_utf8(info).ok()?.split_whitespace().map(str::to_owned).collect())
+    };
+    let mut total: Vec<String> = words(infos.first()?)?;
+    for info in &infos[1..] {
+        let other = words(info)?;
+        if other.len() != total.len() {
+            return None;
+        }
+        for (sum, word) in total.iter_mut().zip(other) {
+            match (sum.parse::<u64>(), word.parse::<u64>()) {
+                (Ok(one), Ok(two)) => *sum = one.saturating_add(two).to_string(),
+                _ if *sum == word => {}
+                _ => return None,
+            }
+        }
+    }
+    let mut text = String::new();
+    for word in total {
+        let after_number = text.ends_with(|last: char| last.is_ascii_digit());
+        if !text.is_empty() {
+            text.push_str(if after_number { "  " } else { " " });
+        }
+        text.push_str(&word);
+    }
+    Some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn infos_are_added_by_their_figures() {
+        let infos = [
+            Bytes::from_static(b"Rows matched: 2  Changed: 1  Warnings: 0"),
+            Bytes::from_static(b"Rows matched: 3  Changed: 3  Warnings: 1"),
+        ];
+        let total = add_infos(&infos).unwrap();
+        assert_eq!(total, "Rows matched: 5  Changed: 4  Warnings: 1");
+        let other = [infos[0].clone(), Bytes::from_static(b"Records: 1")];
+        assert_eq!(add_infos(&other), None);
+        assert_eq!(add_infos(&[]), None);
+    }
+
+    #[test]
+    fn rows_have_their_numbers_in_the_whole_statement() {
+        let mut diagnostics = Diagnostics::default();
+        let texts =
+            ["x at row 1", "Data truncated for column 'a' at row 2", "Row 1 is short", "no row"];
+        for text in texts {
+            diagnostics.push(Level::Warning, 1265, text);
+        }
+        diagnostics.renumber(1, &[7, 9]);
+        let message =
+            |row: &Vec<Option<Vec<u8>>>| String::from_utf8(row[2].clone().unwrap()).unwrap();
+        let messages: Vec<String> =
+            diagnostics.table(false, 0, None).rows.iter().map(message).collect();
+        let expected =
+            ["x at row 1", "Data truncated for column 'a' at row 9", "Row 7 is short", "no row"];
+        assert_eq!(messages, expected);
+    }
+
+    #[test]
+    fn conditions_are_bounded_and_counted() {
+        let mut diagnostics = Diagnostics::default();
+        for _ in 0..5_000 {
+            diagnostics.push(Level::Warning, 1265, "Data truncated");
+        }
+        diagnostics.push(Level::Error, 1062, "Duplicate entry");
+        assert_eq!(diagnostics.count(), 5_001);
+        assert_eq!(diagnostics.len(), CONDITIONS_MAX);
+        diagnostics.keep_first(64);
+        assert_eq!(diagnostics.table(false, 60, Some(10)).rows.len(), 4);
+        assert_eq!(diagnostics.count_table(false).rows[0][0], Some(b"5001".to_vec()));
+    }
+}

@@ -1,0 +1,396 @@
+//! Reads back what a statement changed on its backend connection: variables, FOUND_ROWS() and
+//! LAST_INSERT_ID().
+
+use crate::{
+    cluster::schema::quoted,
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
+    execute::Executor,
+};
+use bytes::Bytes;
+use shardline_backend::{
+    BackendConnection, BackendError, TextLimits, TextResult,
+    state::{
+        LOCK_WAIT_TIMEOUT, LockWaits, Names, SessionState, SqlLiteral, StateError,
+        system_variable_literal, user_variable_literal,
+    },
+};
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind},
+    template::INSERT_ID_VARIABLE,
+};
+use shardline_wire::session_track::SessionChange;
+
+/// With it FOUND_ROWS() says how many rows there are without LIMIT.
+const COUNTS_FOUND_ROWS: &[u8] = b"SQL_CALC_FOUND_ROWS";
+
+/// In the text for a shard it has an argument: without one the session's value stands there.
+const SETS_INSERT_ID: &[u8] = b"LAST_INSERT_ID(";
+
+async fn number(
+    connection: &mut BackendConnection,
+    question: &[u8],
+) -> Result<Option<u64>, BackendError> {
+    let answer = connection.query_rows(question, TextLimits::default()).await?;
+    let value = answer.rows.into_iter().next().and_then(|mut row| row.pop().flatten());
+    Ok(value.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()))
+}
+
+/// Whether the text for a shard may call LAST_INSERT_ID(expr).
+pub(crate) fn sets_insert_id(sql: &[u8]) -> bool {
+    let name = &SETS_INSERT_ID[..SETS_INSERT_ID.len() - 1];
+    sql.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name))
+}
+
+/// Returns LAST_INSERT_ID() of a connection.
+pub(crate) async fn read_insert_id(
+    connection: &mut BackendConnection,
+) -> Result<Option<u64>, BackendError> {
+    number(connection, b"SELECT LAST_INSERT_ID() LIMIT 1").await
+}
+
+impl Executor {
+    /// Keeps what FOUND_ROWS() says on a connection.
+    pub(crate) async fn read_found_rows(
+        &mut self,
+        connection: &mut BackendConnection,
+    ) -> Result<(), BackendError> {
+        if let Some(found) = number(connection, b"SELECT FOUND_ROWS() LIMIT 1").await? {
+            self.values.found_rows = found;
+        }
+        Ok(())
+    }
+
+    /// Keeps what FOUND_ROWS() and LAST_INSERT_ID() say where the connection alone knows it.
+    pub(super) async fn read_back_numbers(
+        &mut self,
+        connection: &mut BackendConnection,
+        sql: &[u8],
+    ) -> Result<(), BackendError> {
+        let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+        // Where no row was found it was not set. What DO has set came in its OK packet.
+        let has_rows = self.values.found_rows > 0;
+        if has(COUNTS_FOUND_ROWS) {
+            self.read_found_rows(connection).await?;
+        }
+        if has(INSERT_ID_VARIABLE.as_bytes()) {
+            let taken = format!("SELECT {INSERT_ID_VARIABLE}|0 LIMIT 1");
+            if let Some(id) = number(connection, taken.as_bytes()).await? {
+                self.values.last_insert_id = id;
+                connection.query_ok(format!("SET {INSERT_ID_VARIABLE} = NULL").as_bytes()).await?;
+            }
+        } else if has(SETS_INSERT_ID)
+            && has_rows
+            && let Some(id) = read_insert_id(connection).await?
+        {
+            self.values.last_insert_id = id;
+        }
+        Ok(())
+    }
+}
+
+/// Variables that are set together as [`Names`].
+const CHARACTER_SETS: [&str; 4] = [
+    "character_set_client",
+    "character_set_connection",
+    "character_set_results",
+    "collation_connection",
+];
+
+/// The assignments of one SET that a server makes.
+#[derive(Debug, Default)]
+pub(crate) struct ServerPart {
+    /// `SET` list, in order.
+    list: Vec<String>,
+    /// Session variables to read back.
+    pub(crate) variables: Vec<String>,
+    /// User variables to read back.
+    user_variables: Vec<String>,
+    /// The character sets are read back.
+    names: bool,
+    /// The client's own is among them.
+    pub(crate) client: bool,
+    /// `SET SESSION TRANSACTION`: statements of their own.
+    pub(crate) transaction: Vec<String>,
+}
+
+impl ServerPart {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty() && self.transaction.is_empty()
+    }
+
+    pub(crate) fn user_variable(&mut self, name: &str, value: &str) {
+        self.list.push(format!("@{} = {value}", quoted(name)));
+        self.user_variables.push(name.to_lowercase());
+    }
+
+    pub(crate) fn session_variable(&mut self, name: &str, value: &str) {
+        self.list.push(format!("@@session.{name} = {value}"));
+        if CHARACTER_SETS.contains(&name) {
+            self.names = true;
+            self.client |= name == CHARACTER_SETS[0];
+        } else {
+            self.variables.push(name.to_owned());
+        }
+    }
+
+    pub(crate) fn names(
+        &mut self,
+        charset: Option<&str>,
+        collation: Option<&str>,
+        charset_only: bool,
+    ) {
+        let mut text = if charset_only { "CHARACTER SET " } else { "NAMES " }.to_owned();
+        match charset {
+            Some(charset) => text.push_str(&format!("'{}'", charset.replace('\'', "''"))),
+            None => text.push_str("DEFAULT"),
+        }
+        if let Some(collation) = collation {
+            text.push_str(&format!(" COLLATE '{}'", collation.replace('\'', "''")));
+        }
+        self.list.push(text);
+        (self.names, self.client) = (true, true);
+    }
+
+    /// Sets everything on a connection that has `state`, and reads it back. The list was `made` if it did not fail: servers
+    /// check all of it before they set anything, so that one that fails leaves everything as it was.
+    pub(crate) async fn apply(
+        &self,
+        connection: &mut BackendConnection,
+        state: &SessionState,
+        made: &mut bool,
+        tracked: &mut Vec<SessionChange>,
+    ) -> Result<(SessionState, Option<SqlMode>), BackendFailure> {
+        connection.apply(state).await?;
+        if !self.list.is_empty() {
+            let sql = format!("SET {}", self.list.join(", "));
+            tracked.extend(connection.query_ok(sql.as_bytes()).await?.session);
+        }
+        *made = true;
+        for sql in &self.transaction {
+            tracked.extend(connection.query_ok(sql.as_bytes()).await?.session);
+        }
+        let (state, mode) = self.read_back(connection, state.clone()).await?;
+        let mut applied = state.clone();
+        if self.variables.iter().any(|name| name == LOCK_WAIT_TIMEOUT) {
+            // It was set as the client wrote it, in a transaction over several shards too.
+            applied.set_lock_waits(LockWaits::AsSet);
+        }
+        connection.note_applied(applied);
+        Ok((state, mode))
+    }
+
+    /// What a connection has where the list was made and its values are not known: all of that is set again.
+    pub(crate) fn unsure(&self, state: &SessionState) -> SessionState {
+        let mut unsure = state.clone();
+        let Ok(unknown) = SqlLiteral::text(b"\0unknown", None) else { return unsure };
+        for name in &self.variables {
+            // What cannot be kept was refused before it was sent.
+            let _ = unsure.set_variable(name, unknown.clone());
+        }
+        for name in &self.user_variables {
+            let _ = unsure.set_user_variable(name, unknown.clone());
+        }
+        unsure
+    }
+
+    async fn read_back(
+        &self,
+        connection: &mut BackendConnection,
+        mut state: SessionState,
+    ) -> Result<(SessionState, Option<SqlMode>), BackendFailure> {
+        let mut variables = self.variables.clone();
+        if !self.transaction.is_empty() {
+            let mariadb = connection.server_version().contains("MariaDB");
+            let prefix = if mariadb { "tx" } else { "transaction" };
+            variables.push(format!("{prefix}_isolation"));
+            variables.push(format!("{prefix}_read_only"));
+        }
+        if self.names {
+            state.set_names(read_names(connection).await?);
+        }
+        let mut items: Vec<String> =
+            variables.iter().map(|name| format!("@@session.{name}")).collect();
+        for name in &self.user_variables {
+            let name = quoted(name);
+            items.push(format!("@{name}, COLLATION(@{name})"));
+        }
+        if items.is_empty() {
+            return Ok((state, None));
+        }
+        let result =
+            in_utf8(connection, &state, &format!("SELECT {}{ONE}", items.join(", "))).await?;
+        let mode = self.keep(&variables, &result, &mut state)?;
+        if let Some(place) = variables.iter().position(|name| name == "timestamp") {
+            // A clock that runs again tells the time too, and must not be stopped by that on other connections.
+            let again =
+                in_utf8(connection, &state, &format!("SELECT @@session.timestamp{ONE}")).await?;
+            if result.rows.first().and_then(|row| row.get(place)) != Some(&first_value(&again)) {
+                state.set_variable_default("timestamp");
+            }
+        }
+        Ok((state, mode))
+    }
+
+    fn keep(
+        &self,
+        variables: &[String],
+        result: &TextResult,
+        state: &mut SessionState,
+    ) -> Result<Option<SqlMode>, SqlError> {
+        let unreadable = || SqlError::internal("a shard did not tell the values that were set");
+        let row = result.rows.first().ok_or_else(unreadable)?;
+        let mut mode = None;
+        for (index, name) in variables.iter().enumerate() {
+            let (column, value) =
+                result.columns.get(index).zip(row.get(index)).ok_or_else(unreadable)?;
+            if name == "sql_mode" {
+                let text =
+                    String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned();
+                let parsed = SqlMode::parse(&text).map_err(|error| {
+                    SqlError::not_supported(error.to_string(), "leave ORACLE out of sql_mode")
+                })?;
+                mode = Some(parsed);
+            }
+            if name == "completion_type" && value.as_deref() != Some(b"NO_CHAIN") {
+                let what = "COMMIT and ROLLBACK do not go by completion_type";
+                return Err(SqlError::not_supported(what, "write AND CHAIN or RELEASE"));
+            }
+            let literal = system_variable_literal(column, value.as_deref());
+            let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
+            state.set_variable(name, literal).map_err(state_error)?;
+        }
+        for (index, name) in self.user_variables.iter().enumerate() {
+            let at = variables.len() + 2 * index;
+            let (column, value) = result.columns.get(at).zip(row.get(at)).ok_or_else(unreadable)?;
+            let collation = row.get(at + 1).cloned().flatten();
+            let collation = collation.as_deref().and_then(|name| std::str::from_utf8(name).ok());
+            let literal = user_variable_literal(column, value.as_deref(), collation);
+            let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
+            state.set_user_variable(name, literal).map_err(state_error)?;
+        }
+        Ok(mode)
+    }
+}
+
+/// The end of a query for one row: `sql_select_limit` may be 0.
+pub(crate) const ONE: &str = " LIMIT 1";
+
+async fn read_names(connection: &mut BackendConnection) -> Result<Names, BackendFailure> {
+    let sql = format!(
+        "SELECT @@character_set_client, @@character_set_results, @@collation_connection{ONE}"
+    );
+    let result = connection.query_rows(sql.as_bytes(), TextLimits::default()).await?;
+    let texts: Vec<Option<String>> = result
+        .rows
+        .into_iter()
+        .next()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|value| value.map(|value| String::from_utf8_lossy(&value).into_owned()))
+        .collect();
+    match texts.as_slice() {
+        [Some(client), results, Some(collation)] => {
+            let names = Names::new(client, results.as_deref(), collation);
+            names.map_err(|error| BackendFailure::Told(SqlError::internal(error.to_string())))
+        }
+        _ => {
+            Err(BackendFailure::Told(SqlError::internal("a shard did not tell its character sets")))
+        }
+    }
+}
+
+/// Asks with results in UTF-8, whatever the session reads.
+async fn in_utf8(
+    connection: &mut BackendConnection,
+    state: &SessionState,
+    sql: &str,
+) -> Result<TextResult, BackendError> {
+    let names = state.names();
+    let converts = names.results() != Some("utf8mb4");
+    if converts {
+        connection.query_ok(b"SET character_set_results = utf8mb4").await?;
+    }
+    let result = connection.query_rows(sql.as_bytes(), TextLimits::default()).await?;
+    if converts {
+        let back = names.results().unwrap_or("NULL");
+        connection.query_ok(format!("SET character_set_results = {back}").as_bytes()).await?;
+    }
+    Ok(result)
+}
+
+pub(crate) fn first_value(result: &TextResult) -> Option<Bytes> {
+    result.rows.first()?.first().cloned().flatten()
+}
+
+pub(crate) fn state_error(error: StateError) -> SqlError {
+    SqlError::not_supported(error.to_string(), "set fewer or shorter variables in one session")
+}
+
+impl From<SqlError> for BackendFailure {
+    fn from(error: SqlError) -> Self {
+        BackendFailure::Told(error)
+    }
+}
+
+/// The names of the user variables in a statement, in lower case, each once.
+pub(crate) fn user_variables_of(sql: &[u8], mode: SqlMode) -> Vec<String> {
+    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return Vec::new() };
+    let mut names = Vec::new();
+    for index in 0..tokens.tokens.len() {
+        if tokens.kind(index) != Some(TokenKind::UserVariable) {
+            continue;
+        }
+        let text = String::from_utf8_lossy(tokens.text(index)).into_owned();
+        let name = text.trim_start_matches('@');
+        let name = match name.chars().next() {
+            Some(quote @ ('`' | '\'' | '"')) => {
+                let inner = &name[1..name.len().saturating_sub(1).max(1)];
+                inner.replace(&format!("{quote}{quote}"), &quote.to_string())
+            }
+            _ => name.to_owned(),
+        };
+        let name = name.to_lowercase();
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+impl Executor {
+    /// What a connection has that had `state`, after a statement has failed which may have assigned variables.
+    pub(crate) fn unsure_of_variables(&self, state: SessionState, sql: &[u8]) -> SessionState {
+        ServerPart { user_variables: user_variables_of(sql, self.mode), ..ServerPart::default() }
+            .unsure(&state)
+    }
+
+    /// User variables that a statement has assigned, read back from its connection.
+    pub(crate) async fn read_back_variables(
+        &mut self,
+        connection: &mut BackendConnection,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
+        let mut server = ServerPart::default();
+        for name in user_variables_of(sql, self.mode) {
+            server.user_variables.push(name);
+        }
+        let shard = connection.shard();
+        if let Err(error) = self.read_back_numbers(connection, sql).await {
+            return Err(self.lost(shard, super::transaction::Access::READ, error).await);
+        }
+        if server.user_variables.is_empty() {
+            return Ok(());
+        }
+        match server.read_back(connection, self.state.clone()).await {
+            Ok((state, _)) => {
+                connection.note_applied(state.clone());
+                self.state = state;
+                Ok(())
+            }
+            Err(failure) => Err(self.lost(shard, super::transaction::Access::READ, failure).await),
+        }
+    }
+}

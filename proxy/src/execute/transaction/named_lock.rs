@@ -1,0 +1,235 @@
+//! The connection that keeps a session's named locks (GET_LOCK). No other statement of the session runs
+//! there, so that neither the end of a transaction nor a pool ever takes the locks away. When the server
+//! closes it the session ends, as it would on that server. Once the session has released all it is free again.
+
+use crate::{
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
+    execute::{
+        Executor,
+        relay::Sent,
+        single::{Attempt, SingleRun, broken_off},
+        statement::{Statement, single_run},
+    },
+};
+use shardline_backend::{PooledConnection, TextLimits};
+use shardline_model::id::ShardId;
+use shardline_router::{
+    lexer::{Lexer, TokenKind},
+    plan::{Single, Target},
+    template::{signature, written},
+};
+use std::collections::BTreeSet;
+
+/// What a session keeps for its named locks.
+#[derive(Default)]
+pub(crate) struct NamedLocks {
+    connection: Option<PooledConnection>,
+    /// The names that were asked for, as SQL; None where one is not known.
+    names: Option<BTreeSet<Vec<u8>>>,
+    /// The server has closed it, and the locks are gone.
+    lost: bool,
+}
+
+/// Names that are remembered; of more it is not asked whether they are released.
+const NAMES_MAX: usize = 32;
+
+impl NamedLocks {
+    /// Whether there may be locks.
+    pub(crate) fn is_any(&self) -> bool {
+        self.connection.is_some()
+    }
+
+    /// Whether locks were lost: the session cannot go on.
+    pub(crate) fn are_lost(&self) -> bool {
+        self.lost
+    }
+
+    /// Keeps the connection of a statement that may have asked for any name; without one the locks are lost.
+    pub(crate) fn keep_unknown(&mut self, connection: Option<PooledConnection>) {
+        (self.lost, self.names) = (connection.is_none(), None);
+        self.connection = connection;
+    }
+
+    /// Gives all locks up.
+    pub(crate) fn clear(&mut self) {
+        if let Some(mut connection) = self.connection.take() {
+            connection.poison();
+        }
+    }
+}
+
+impl Drop for NamedLocks {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}
+
+impl Executor {
+    /// Before each statement of a session with named locks: whether they are there.
+    pub(crate) fn check_named_locks(&mut self) -> Result<(), Failure> {
+        let closed = self.named_locks.connection.as_ref().is_some_and(|one| !one.is_quiet());
+        if !closed {
+            return Ok(());
+        }
+        let shard = self.named_locks.connection.as_ref().map(|one| one.shard());
+        Err(self.named_locks_lost(shard, "the server has closed the connection"))
+    }
+
+    fn named_locks_lost(&mut self, shard: Option<ShardId>, reason: &str) -> Failure {
+        self.named_locks.clear();
+        self.named_locks.lost = true;
+        let name = shard.map(|shard| self.shard_name(shard)).unwrap_or_default();
+        SqlError::shard_lost(&name, &format!("{reason} that keeps the session's locks"), true)
+            .into()
+    }
+
+    /// Takes the connection that has the session's locks, wherever that is, or a new one for them.
+    pub(crate) async fn connection_of_locks(
+        &mut self,
+        home: ShardId,
+    ) -> Result<PooledConnection, Failure> {
+        if let Some(connection) = self.named_locks.connection.take() {
+            return Ok(connection);
+        }
+        self.named_locks.names = Some(BTreeSet::new());
+        let mut connection = self.connection_aside(home).await?;
+        // It may have the signature of the session that had it before.
+        let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values.connection_id));
+        if let Err(error) = connection.query_ok(sign.as_bytes()).await {
+            connection.poison();
+            return Err(
+                SqlError::shard_lost(&self.shard_name(home), &error.to_string(), false).into()
+            );
+        }
+        Ok(connection)
+    }
+
+    /// Runs a statement with such functions.
+    pub(crate) async fn named_lock(
+        &mut self,
+        single: &Single,
+        statement: &Statement<'_>,
+    ) -> Result<(), Failure> {
+        let Target::Shard(home) = single.target else { return Err(SqlError::no_shards().into()) };
+        let mut connection = self.connection_of_locks(home).await?;
+        let shard = connection.shard();
+        let may_release = self.note_names(statement);
+        let run = single_run(single, shard, statement);
+        let attempt = self.attempt_aside(&mut connection, &run).await;
+        let forwarded = match attempt {
+            Attempt::Answered(forwarded) => forwarded,
+            Attempt::Told(error) => {
+                self.named_locks.connection = Some(connection);
+                return Err(error.into());
+            }
+            Attempt::Lost(reason, sent) => {
+                connection.poison();
+                let failure = self.named_locks_lost(Some(shard), &reason);
+                return Err(broken_off(sent, failure));
+            }
+            Attempt::Client(lost) => {
+                connection.poison();
+                return Err(lost.into());
+            }
+        };
+        let failed = forwarded.error.is_some();
+        let told = self.tell(&mut connection, &run, forwarded).await;
+        if run.traits.assigns_variables && !failed && told.is_ok() {
+            self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
+        }
+        told?;
+        if failed {
+            self.named_locks.connection = Some(connection);
+            return Err(Failure::Answered);
+        }
+        if !may_release || self.holds_any(&mut connection).await {
+            self.named_locks.connection = Some(connection);
+        }
+        Ok(())
+    }
+
+    /// Remembers the names that a statement asks for. True when it may leave the session without locks.
+    fn note_names(&mut self, statement: &Statement<'_>) -> bool {
+        let Some(names) = &mut self.named_locks.names else { return false };
+        let Ok(tokens) = Lexer::tokenize(statement.sql, self.mode) else { return false };
+        let (mut parameters, mut asks, mut releases) = (0, false, false);
+        for index in 0..tokens.len() {
+            let is_parameter = tokens.kind(index) == Some(TokenKind::Parameter);
+            parameters += usize::from(is_parameter);
+            releases |= ["RELEASE_LOCK", "RELEASE_ALL_LOCKS"]
+                .iter()
+                .any(|name| tokens.is_keyword(index, name));
+            if !tokens.is_keyword(index, "GET_LOCK") {
+                continue;
+            }
+            asks = true;
+            let name = match tokens.kind(index + 2) {
+                Some(TokenKind::String) => Some(tokens.text(index + 2).to_vec()),
+                Some(TokenKind::Parameter) => statement
+                    .literals
+                    .and_then(|literals| literals.get(parameters))
+                    .map(|literal| written(literal, self.mode)),
+                _ => None,
+            };
+            let alone = tokens.kind(index + 3) == Some(TokenKind::Comma);
+            match name.filter(|_| alone && names.len() < NAMES_MAX) {
+                Some(name) => names.insert(name),
+                None => {
+                    self.named_locks.names = None;
+                    return false;
+                }
+            };
+        }
+        releases || !asks
+    }
+
+    /// Whether the connection still has one of the locks that the session has asked for.
+    async fn holds_any(&mut self, connection: &mut PooledConnection) -> bool {
+        let Some(names) = &mut self.named_locks.names else { return true };
+        if names.is_empty() {
+            return false;
+        }
+        let one =
+            |name: &Vec<u8>| [b"(IS_USED_LOCK(", &name[..], b") <=> CONNECTION_ID())"].concat();
+        let all: Vec<Vec<u8>> = names.iter().map(one).collect();
+        let question = [b"SELECT ", &all.join(&b" + "[..])[..]].concat();
+        match connection.query_rows(&question, TextLimits::default()).await {
+            Ok(answer) => {
+                let count = answer.rows.first().and_then(|row| row.first()).cloned().flatten();
+                let holds = count.as_deref() != Some(b"0");
+                if !holds {
+                    names.clear();
+                }
+                holds
+            }
+            // It is looked at before the next statement.
+            Err(_) => true,
+        }
+    }
+
+    /// One attempt outside the session's transaction.
+    async fn attempt_aside(
+        &mut self,
+        connection: &mut PooledConnection,
+        run: &SingleRun<'_>,
+    ) -> Attempt {
+        let sent = async {
+            let number = self.number_on(connection, run.outgoing).await?;
+            connection.expect(run.outgoing.text()).await?;
+            connection.queue_restore(&self.state)?;
+            run.outgoing.queue(connection, number)?;
+            connection.flush().await?;
+            connection.finish_restore().await?;
+            connection.response_resumes();
+            Ok::<_, BackendFailure>(())
+        };
+        match sent.await {
+            Ok(()) => self.forward_answer(connection, run).await,
+            Err(BackendFailure::Told(error)) => Attempt::Told(error),
+            Err(BackendFailure::Lost(reason)) => Attempt::Lost(reason, Sent::Nothing),
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! The session's temporary tables, and the backend connection that holds them.
+
+use super::written::Note;
+use crate::{
+    cluster::schema::{TextRow, full_name, texts},
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+};
+use shardline_backend::{Keeper, PooledConnection, state::SqlLiteral};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    id::{Epoch, ShardId, TableId},
+};
+use shardline_router::{plan::TableName, touch::Space};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+/// Identifiers and versions of temporary tables begin here, where the cluster's own never come.
+pub(crate) const OWN: u64 = 1 << 63;
+
+/// Most temporary tables of a session.
+pub(crate) const TABLES_MAX: usize = 1_000;
+
+/// A session's temporary tables.
+#[derive(Default)]
+pub(crate) struct Temporary {
+    pub(crate) tables: Vec<Arc<Table>>,
+    /// Where the connection is. It stays there until the last table is dropped.
+    pub(crate) home: Option<ShardId>,
+    keeper: Keeper,
+    /// Grows with every change of any session's.
+    pub(crate) version: u64,
+}
+
+impl Temporary {
+    /// Whether the session has lost some: it cannot go on.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.home.is_some() && self.keeper.is_lost()
+    }
+
+    /// Whether a connection is kept for them.
+    pub(crate) fn is_any(&self) -> bool {
+        self.home.is_some()
+    }
+
+    pub(crate) fn has(&self, name: &TableName) -> bool {
+        let is = |table: &Arc<Table>| table.database == name.database && table.name == name.table;
+        self.tables.iter().any(is)
+    }
+
+    fn hide_any(&self, catalog: &Catalog) -> bool {
+        self.tables.iter().any(|table| catalog.table(&table.database, &table.name).is_some())
+    }
+
+    /// Whether the connection is to this shard.
+    pub(crate) fn is_at(&self, shard: ShardId) -> bool {
+        self.home == Some(shard)
+    }
+
+    /// The connection, when it is to this shard and not lent.
+    pub(crate) fn take(&self, shard: ShardId) -> Option<PooledConnection> {
+        if self.home == Some(shard) { self.keeper.take() } else { None }
+    }
+
+    /// Whether it is to this shard, and something has it.
+    pub(super) fn is_lent(&self, shard: ShardId) -> bool {
+        self.home == Some(shard) && self.keeper.is_lent()
+    }
+
+    /// Whether a transaction wrote on their connection and on others.
+    pub(super) fn is_among(&self, writers: &[ShardId]) -> bool {
+        writers.len() > 1 && self.home.is_some_and(|home| writers.contains(&home))
+    }
+
+    pub(super) fn lose(&self) {
+        self.keeper.lose();
+    }
+
+    /// The shard that must run a text that any could run: it may name such a table.
+    pub(crate) fn home_of(&self, sql: &[u8]) -> Option<ShardId> {
+        let may_name = |table: &Arc<Table>| {
+            let name = table.name.as_bytes();
+            // Other names may be written in other ways.
+            let plain = name.is_ascii() && !name.contains(&b'`');
+            !plain || memchr::memmem::find(sql, name).is_some()
+        };
+        self.home.filter(|_| self.tables.iter().any(may_name))
+    }
+
+    /// The session's tables over a catalog that may have them already, whatever a text names.
+    pub(crate) fn over_all(&self, catalog: &Arc<Catalog>) -> Arc<Catalog> {
+        match self.tables.is_empty() || catalog.under.is_some() {
+            true => catalog.clone(),
+            false => self.over(catalog.clone()),
+        }
+    }
+
+    fn over(&self, under: Arc<Catalog>) -> Arc<Catalog> {
+        let mut over = Catalog::clone(&under);
+        // Plans are kept by this: no other session has it.
+        over.planned = Epoch(OWN | (self.version << 32) & !OWN | under.planned.0 & 0xffff_ffff);
+        for table in &self.tables {
+            if let Some(database) = over.databases.get_mut(&table.database) {
+                Arc::make_mut(database).tables.insert(table.name.clone(), table.clone());
+            }
+        }
+        over.under = Some(under);
+        Arc::new(over)
+    }
+
+    pub(crate) fn forget(&mut self, name: &TableName) {
+        self.tables.retain(|table| table.database != name.database || table.name != name.table);
+        self.changed();
+    }
+
+    fn changed(&mut self) {
+        static VERSION: AtomicU64 = AtomicU64::new(1);
+        self.version = VERSION.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Leaves its own tables out of what is to be locked and undone over shards: nobody else sees them.
+    pub(crate) fn strip(&self, note: Note) -> Note {
+        let Some(mut touches) = note.touches else { return note };
+        let is_own = |space: Space| matches!(space, Space::Table(TableId(id)) if id >= OWN);
+        touches.rows.retain(|rows| !is_own(rows.space));
+        touches.tables.retain(|table| !self.has(table));
+        Note { touches: Some(touches), ..note }
+    }
+}
+
+impl Executor {
+    /// The catalog that a text is planned with.
+    pub(crate) fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog> {
+        let catalog = self.catalog();
+        match self.temporary.home_of(sql) {
+            Some(_) => self.temporary.over(catalog),
+            // A view may read what they hide. Otherwise it is read on other connections.
+            None if self.temporary.hide_any(&catalog)
+                && (self.transaction.is_transactional() || !self.mode.utf8) =>
+            {
+                self.temporary.over(catalog)
+            }
+            // A stored function may name one.
+            None if !self.temporary.tables.is_empty()
+                && shardline_router::called::reads_tables(
+                    sql,
+                    self.mode,
+                    self.state.database(),
+                    &catalog,
+                ) =>
+            {
+                self.temporary.over(catalog)
+            }
+            None => catalog,
+        }
+    }
+
+    /// Lets their connection see the real tables, within the same transaction: a server finds temporary ones by the
+    /// number of a thread, which replication may set.
+    pub(crate) async fn hide_temporary(&mut self) -> Result<(), Failure> {
+        let Some(home) = self.temporary.home else { return Ok(()) };
+        let other = b"SET SESSION pseudo_thread_id = @@pseudo_thread_id ^ 1073741824";
+        // Only this statement, which is ours, runs with the privileged role.
+        let was_privileged = self.state.is_privileged();
+        self.state.set_privileged(true);
+        let done = Box::pin(self.on_shard(home, other)).await;
+        self.state.set_privileged(was_privileged);
+        done.map(|_| ())
+    }
+
+    /// Ends that.
+    pub(crate) async fn show_temporary(&mut self) -> Result<(), Failure> {
+        // Twice is the number of before.
+        self.hide_temporary().await.inspect_err(|_| self.temporary.lose())
+    }
+
+    /// What the client is told when the connection to its temporary tables has broken.
+    pub(super) fn temporary_lost(&self, shard: ShardId) -> Failure {
+        let name = self.shard_name(shard);
+        let reason = "the connection has broken that keeps the session's temporary tables";
+        SqlError::shard_lost(&name, reason, true).into()
+    }
+
+    /// The statement that makes a copy of a temporary table without its rows; None for any other table.
+    pub(crate) async fn copy_of_temporary(
+        &mut self,
+        table: &TableName,
+    ) -> Result<Option<String>, Failure> {
+        let Some(home) = self.temporary.home.filter(|_| self.temporary.has(table)) else {
+            return Ok(None);
+        };
+        let full = full_name(table);
+        let shown = self.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await?;
+        let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
+        let columns = text.as_deref().and_then(|text| text.split_once('('));
+        match columns {
+            Some((_, columns)) => Ok(Some(format!("CREATE TEMPORARY TABLE {full} ({columns}"))),
+            None => Err(SqlError::no_such_table(&table.database, &table.table).into()),
+        }
+    }
+
+    /// Whether a table is one of the session's temporary ones.
+    pub(crate) fn is_temporary(&self, table: &TableName) -> bool {
+        self.temporary.has(table)
+    }
+
+    pub(crate) async fn ask_as_utf8(
+        &mut self,
+        shard: ShardId,
+        sql: &str,
+    ) -> Result<Vec<TextRow>, Failure> {
+        let own = self.state.clone();
+        // Modes change how definitions are written.
+        let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
+        set.map_err(|error| SqlError::internal(error.to_string()))?;
+        let asked = self.ask_shard(shard, sql).await;
+        self.state = own;
+        Ok(texts(asked?))
+    }
+
+    /// The shard of the session's temporary tables, with a connection that is kept: the one of the open transaction,
+    /// if it has one.
+    pub(crate) async fn temporary_home(&mut self) -> Result<ShardId, Failure> {
+        if let Some(home) = self.temporary.home {
+            return Ok(home);
+        }
+        let catalog = self.catalog();
+        let mut unreachable = SqlError::no_shards().into();
+        for shard in self.any_shards(&catalog) {
+            match self.connection(shard).await {
+                Ok(mut connection) => {
+                    self.temporary.keeper = Keeper::default();
+                    self.temporary.keeper.keep(&mut connection);
+                    self.temporary.home = Some(shard);
+                    self.hold_or_release(connection);
+                    return Ok(shard);
+                }
+                Err(Failure::Sql(error)) if error.is_unreachable_shard() => {
+                    unreachable = error.into();
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        Err(unreachable)
+    }
+
+    /// Gives the connection up when no table needs it.
+    pub(crate) fn release_temporary(&mut self) {
+        if !self.temporary.tables.is_empty() {
+            return;
+        }
+        // A transaction may have it still.
+        if let Some(mut connection) = self.temporary.home.and_then(|home| self.temporary.take(home))
+        {
+            connection.forget_keeper();
+            self.temporary.home = None;
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! Settings that are about what a client is shown. What the proxy asks for itself must come whole, and as it expects it.
+
+use super::Executor;
+use shardline_backend::state::SqlLiteral;
+
+const OF_RESULTS: [&str; 2] = ["sql_select_limit", "sql_quote_show_create"];
+
+/// What the session had set of them.
+#[must_use]
+pub(crate) struct Lifted([Option<SqlLiteral>; OF_RESULTS.len()]);
+
+impl Executor {
+    /// They have their defaults until [`Session::restore_limits`].
+    pub(crate) fn lift_limits(&mut self) -> Lifted {
+        Lifted(OF_RESULTS.map(|name| {
+            let value = self.state.variable(name).cloned()?;
+            self.state.set_variable_default(name);
+            Some(value)
+        }))
+    }
+
+    pub(crate) fn restore_limits(&mut self, lifted: Lifted) {
+        for (name, value) in OF_RESULTS.into_iter().zip(lifted.0) {
+            // It was kept before, so there is room for it.
+            let _ = value.map(|value| self.state.set_variable(name, value));
+        }
+    }
+}

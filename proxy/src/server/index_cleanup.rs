@@ -1,0 +1,68 @@
+//! Drops global indexes whose backfill was abandoned.
+
+use crate::{cluster::context::Shared, session::statements::ddl};
+use shardline_base::Shutdown;
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    global_index::GlobalIndex,
+    id::{Incarnation, TableId},
+};
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// How long nobody may fill an index before it is dropped: its session goes on from step to step.
+const LEFT_MIN: Duration = Duration::from_secs(10);
+
+/// How long its drop may wait for open transactions.
+const DROP_MAX: Duration = Duration::from_secs(50);
+
+/// Global indexes that are still to be filled while nobody does that: whoever wanted them is gone.
+#[derive(Default)]
+struct Left {
+    seen: HashMap<TableId, Instant>,
+}
+
+impl Left {
+    /// One that was left for a while.
+    fn look(&mut self, catalog: &Catalog) -> Option<Arc<GlobalIndex>> {
+        let is_left = |index: &&Arc<GlobalIndex>| {
+            let tables = || [index.table, index.of].into_iter();
+            let mut changes = catalog.schema_changes.values();
+            index.filling && !changes.any(|one| tables().any(|table| one.tables.contains(&table)))
+        };
+        let left: Vec<_> = catalog.global_indexes.values().filter(is_left).collect();
+        self.seen.retain(|table, _| left.iter().any(|index| index.table == *table));
+        let mut since = |table: TableId| *self.seen.entry(table).or_insert_with(Instant::now);
+        left.into_iter().find(|index| since(index.table).elapsed() > LEFT_MIN).cloned()
+    }
+}
+
+/// Drops an index that nobody fills.
+async fn drop_left(shared: &Arc<Shared>, index: &GlobalIndex, me: Incarnation) {
+    let Some(new) = ddl::global::abandoned(&shared.meta.catalog(), index, me) else { return };
+    if let Ok(applied) = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await
+        && let Some(id) = applied.first_move
+    {
+        tracing::info!(index = index.name, "an index that nobody fills is dropped");
+        crate::cluster::schema_change::begin(shared, id, me, Instant::now() + DROP_MAX);
+    }
+}
+
+/// Time between two checks of the catalog.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Runs until `stop`.
+pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
+    let mut left = Left::default();
+    while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
+        let Some(lease) = shared.lease.load_full().filter(|one| one.valid()) else { continue };
+        let abandoned = left.look(&shared.meta.catalog());
+        if let Some(index) = abandoned {
+            drop_left(&shared, &index, lease.incarnation()).await;
+        }
+    }
+}

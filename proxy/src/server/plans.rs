@@ -1,0 +1,76 @@
+//! How the servers would run what a statement sends them: their own EXPLAIN.
+
+use super::inside::{Inside, SeenTable};
+use crate::cluster::{context::Shared, schema::quoted};
+use futures_util::future::join_all;
+use shardline_backend::TextResult;
+use shardline_model::id::ShardId;
+use shardline_router::plan::ShardStatement;
+use shardline_txn_driver::{control::ControlError, steps::texts};
+use std::collections::BTreeMap;
+
+/// Parts that servers are asked about; the others are like them.
+const PARTS_MAX: usize = 16;
+/// EXPLAIN may run subqueries: the time that it may take, as each kind of server is told.
+const TIME_MAX: [&str; 2] =
+    ["SET SESSION max_statement_time = 3", "SET SESSION max_execution_time = 3000"];
+
+/// A server's plan of what it would be sent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServerPlan {
+    /// The shard.
+    pub shard: String,
+    /// What it would be sent.
+    pub statement: String,
+    /// Its answer to EXPLAIN, or why there is none.
+    pub plan: Result<SeenTable, String>,
+}
+
+impl Inside {
+    pub(crate) async fn server_plans(
+        &self,
+        database: Option<&str>,
+        parts: &[ShardStatement],
+    ) -> Vec<ServerPlan> {
+        let names: BTreeMap<ShardId, String> = self.shared().named_shards().into_iter().collect();
+        let ask = |part: &ShardStatement| {
+            let statement = String::from_utf8_lossy(&part.sql).into_owned();
+            let name = names.get(&part.shard).cloned().unwrap_or_default();
+            let part = part.clone();
+            async move {
+                let plan = asked(self.shared(), database, &part).await;
+                let plan = plan.map(table).map_err(|error| error.to_string());
+                ServerPlan { shard: name, statement, plan }
+            }
+        };
+        join_all(parts.iter().take(PARTS_MAX).map(ask)).await
+    }
+}
+
+/// The connection is closed afterwards: it has settings and a database of its own.
+async fn asked(
+    shared: &Shared,
+    database: Option<&str>,
+    part: &ShardStatement,
+) -> Result<TextResult, ControlError> {
+    let mut connection = shared.distributed.control.new_connection(part.shard).await?;
+    let mut limited = Ok(TextResult::default());
+    for sql in TIME_MAX {
+        limited = connection.query(sql).await;
+        if limited.is_ok() {
+            break;
+        }
+    }
+    limited?;
+    if let Some(database) = database {
+        connection.query(&format!("USE {}", quoted(database))).await?;
+    }
+    connection.query(&format!("EXPLAIN {}", String::from_utf8_lossy(&part.sql))).await
+}
+
+fn table(result: TextResult) -> SeenTable {
+    let name = |column: &shardline_wire::column::ColumnDefinition| {
+        String::from_utf8_lossy(&column.name).into_owned()
+    };
+    SeenTable { columns: result.columns.iter().map(name).collect(), rows: texts(result) }
+}

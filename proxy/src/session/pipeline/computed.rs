@@ -1,0 +1,192 @@
+//! Statements whose rows are brought to one server.
+
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{
+        statement::{Statement, single_run},
+        transaction::{Chain, Verb, written::Note},
+    },
+    session::{
+        Session,
+        statements::{
+            procedure::{Stopped, convert::Cell},
+            trigger,
+        },
+    },
+};
+use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_router::{
+    lexer::{Lexer, SqlMode},
+    naming,
+    plan::{Apart, Compute, First, Rehearsal, ShardSql, Single},
+};
+use std::{borrow::Cow, sync::Arc, time::Instant};
+
+/// Values behind IN that are written out at most.
+const LISTED_MAX: usize = 10_000;
+
+/// Whether a statement makes new rows, shows none, and does nothing with those that are there.
+fn is_plain_insert(sql: &[u8], mode: SqlMode) -> bool {
+    Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
+        let is = |index: usize, word: &str| tokens.is_keyword(index, word);
+        let others =
+            |index: usize| is(index, "IGNORE") || is(index, "DUPLICATE") || is(index, "RETURNING");
+        is(0, "INSERT") && !(1..tokens.len()).any(others)
+    })
+}
+
+impl Session {
+    /// Runs one, with what is to be noted of it in a transaction.
+    pub(crate) async fn computed(
+        &mut self,
+        plan: &Compute,
+        statement: &Statement<'_>,
+        note: Option<Note>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        // Both must be of one moment; higher read levels have their own snapshots.
+        let has_snapshot = self.exec.keeps_one_snapshot() && !self.reads_hold_catalog();
+        let is_text = statement.literals.is_none_or(<[_]>::is_empty);
+        if !plan.first.is_empty() && !self.answers_whole && has_snapshot && is_text {
+            // Its own statements take the catalog of now.
+            drop(catalog);
+            return Box::pin(self.answer_in_steps(plan, statement)).await;
+        }
+        if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
+            for shard in plan.shards() {
+                self.exec.written.note(shard, &note)?;
+            }
+        }
+        let shards = catalog.shards.keys().copied().collect();
+        self.exec.in_use = Some(catalog);
+        let run = Box::pin(self.compute(plan, statement, shards)).await;
+        self.exec.in_use = None;
+        run
+    }
+
+    /// Answers subqueries first, and then the statement with their values; as a whole where that cannot be.
+    async fn answer_in_steps(
+        &mut self,
+        plan: &Compute,
+        statement: &Statement<'_>,
+    ) -> Result<(), Failure> {
+        let own = !self.exec.transaction.is_transactional();
+        if own {
+            self.exec.transaction.begin_read();
+        }
+        let observed = self.exec.observed.clone();
+        let answered = match self.with_values(plan, statement.sql).await {
+            Ok(None) => None,
+            Ok(Some(text)) => {
+                let statement = Statement { sql: &text, ..*statement };
+                Some(self.statement(statement, None, Instant::now()).await)
+            }
+            Err(failure) => Some(Err(failure)),
+        };
+        // Whatever went wrong may have ended it already.
+        if own && self.exec.transaction.is_transactional() {
+            let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
+            // The answer is told by now.
+            let _ = self.exec.finish(finish).await;
+        }
+        self.exec.observed.counts_as(&observed);
+        if let Some(answered) = answered {
+            return answered;
+        }
+        self.answers_whole = true;
+        let done = self.statement(*statement, None, Instant::now()).await;
+        self.answers_whole = false;
+        done
+    }
+
+    /// The text with values in place of those subqueries; None when one has none that stands for it.
+    async fn with_values(
+        &mut self,
+        plan: &Compute,
+        sql: &[u8],
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let mut edits = Vec::new();
+        for First { text: place, is_list } in &plan.first {
+            let Some(inner) = sql.get(place.start + 1..place.end - 1) else { return Ok(None) };
+            let value = match *is_list {
+                true => self.list(inner).await,
+                false => self.cell(inner).await.map(|cell| cell.compared()),
+            };
+            let value = match value {
+                Ok(value) => value,
+                // The whole statement says what is wrong.
+                Err(Stopped::Raised(_)) => None,
+                Err(Stopped::Ended(failure)) => return Err(failure),
+            };
+            let Some(value) = value else { return Ok(None) };
+            edits.push((place.clone(), value.into_bytes()));
+        }
+        Ok(Some(naming::replaced(sql, self.exec.mode, edits)))
+    }
+
+    /// The values of a query's one column as a list; None where they cannot be written as one.
+    async fn list(&mut self, sql: &[u8]) -> Result<Option<String>, Stopped> {
+        let rows = self.rows(sql).await?;
+        let [column] = rows.columns.as_slice() else { return Ok(None) };
+        if !(1..=LISTED_MAX).contains(&rows.rows.len()) {
+            return Ok(None);
+        }
+        let values = rows.rows.into_iter().flatten();
+        let values = values.map(|value| Cell { column: column.clone(), value }.compared());
+        let values: Option<Vec<_>> = values.collect();
+        Ok(values.map(|values| format!("({})", values.join(", "))))
+    }
+
+    /// Runs one on the server of one of these shards.
+    pub(crate) async fn compute(
+        &mut self,
+        plan: &Compute,
+        statement: &Statement<'_>,
+        shards: Vec<ShardId>,
+    ) -> Result<(), Failure> {
+        let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
+        let edited = match self.asks_of_server(&plan.statement, statement.sql) {
+            true => Box::pin(self.as_one_server(&plan.statement, statement.sql)).await?,
+            false => None,
+        };
+        let mut plan = Cow::Borrowed(plan);
+        if let (Some(_), Some(apart)) = (&edited, &plan.apart) {
+            let plain = Single { sql: ShardSql::Unchanged, ..plan.statement.clone() };
+            let edited = Box::pin(self.as_one_server(&plain, &apart.sql)).await?;
+            if let Some(Single { sql: ShardSql::Edited { sql, .. }, .. }) = edited {
+                plan.to_mut().apart = Some(Apart { sql, copies: apart.copies.clone() });
+            }
+        }
+        let single = edited.as_ref().unwrap_or(&plan.statement);
+        let run = single_run(single, plan.home.unwrap_or(anywhere), statement);
+        self.exec.run_compute(&plan, run, shards).await
+    }
+
+    /// Runs a write that is done there first.
+    pub(crate) async fn rehearsed(
+        &mut self,
+        plan: &Rehearsal,
+        statement: &Statement<'_>,
+        note: Option<Note>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let shards: Vec<ShardId> =
+            catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect();
+        let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
+        if plan.compute.apart.is_some() && !self.exec.shared.wire.server_version.contains("MariaDB")
+        {
+            // MySQL refuses most changes that read their own table (1093), which it would not see in the copies.
+            self.prepare_on_shard(statement.sql, &catalog).await?;
+        }
+        // New rows are inserted in the end, and pass by triggers then; other changes may come as something else.
+        if !is_plain_insert(statement.sql, self.exec.mode) {
+            let changed = plan.outcomes.iter().map(|outcome| &outcome.table);
+            let copies = "the statement is done on copies of its rows, which have none";
+            trigger::check_none(&self.exec.shared, anywhere, &changed.collect::<Vec<_>>(), copies)
+                .await?;
+        }
+        let run = single_run(&plan.compute.statement, anywhere, statement);
+        let note = note.unwrap_or_default();
+        Box::pin(self.exec.run_rehearsal(plan, run, shards, &note, catalog)).await
+    }
+}

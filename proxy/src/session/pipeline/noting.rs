@@ -1,0 +1,93 @@
+//! What a statement's execution needs beside its plan, noted while template and values are at hand.
+
+use super::{planned::Noted, self_check};
+use crate::{
+    error::failure::Failure,
+    execute::{
+        single::SingleRun,
+        transaction::{
+            commit::is_guarded,
+            moment,
+            written::{Note, Written},
+        },
+    },
+    session::Session,
+};
+use shardline_router::{
+    plan::{Plan, Single, Target},
+    template::{BindInput, Template},
+};
+
+impl Session {
+    /// A plan with all that its execution needs of the template.
+    pub(super) fn noted(&self, template: &Template, input: &BindInput<'_>, plan: Plan) -> Noted {
+        let reading = self.reads_hold_catalog();
+        let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
+        let note = self.note(template, input, &plan);
+        let scattered = matches!(&plan, Plan::Scatter(_));
+        let lookup = scattered.then(|| template.lookup(input)).flatten();
+        let plain = reading.is_none() && lookup.is_none();
+        let check =
+            if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
+        let timed = moment::is_on_several(&plan) && template.reads_clock(input);
+        Noted { plan, note, reading, lookup, check, timed }
+    }
+
+    /// What is to be noted of a statement that writes or locks rows, or checked before it
+    /// commits by itself. Most have nothing: no transaction is open and no guard is up.
+    fn note(&self, template: &Template, input: &BindInput<'_>, plan: &Plan) -> Option<Note> {
+        let traits = template.traits();
+        if !traits.writes && !traits.locks {
+            return self.note_of_locking_read(input.catalog);
+        }
+        let databases = template.touched_databases();
+        let (one, several) = match plan {
+            Plan::Single(Single { target: Target::Shard(shard), .. }) => (Some(*shard), false),
+            Plan::Write(write) => match write.alone() {
+                Some(part) => (Some(part.shard), false),
+                None => (None, true),
+            },
+            Plan::Rehearse(_) => (None, true),
+            Plan::Single(Single { target: Target::Any, .. })
+            | Plan::Scatter(_)
+            | Plan::Compute(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Refuse(_) => (None, false),
+        };
+        let spreads = self.exec.transaction.is_spread()
+            || one.is_some_and(|shard| self.exec.transaction.spreads_to(shard));
+        // Of one shard alone it may be unknown what is locked there, and that is the first one that is written.
+        let only_locks = !traits.writes && self.exec.transaction.is_transactional();
+        let wanted = several || only_locks || spreads || is_guarded(input.catalog, databases);
+        if !wanted && !self.exec.transaction.is_transactional() {
+            return None;
+        }
+        let touches = wanted.then(|| match plan {
+            Plan::Rehearse(plan) if plan.wide => template.touches(input).unpinned(),
+            _ => template.touches(input),
+        });
+        let note = Note { databases: databases.into(), touches, reads: false };
+        Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
+    }
+
+    /// Runs a statement on one shard. What is noted of it is kept for COMMIT, or checked now.
+    pub(super) async fn run_noted(
+        &mut self,
+        run: SingleRun<'_>,
+        note: Option<&Note>,
+    ) -> Result<(), Failure> {
+        let Some(note) = note else { return self.exec.run_single(run).await };
+        if self.exec.transaction.is_transactional() {
+            self.exec.written.note(run.shard, note)?;
+            return self.exec.run_single(run).await;
+        }
+        if !run.traits.writes {
+            return self.exec.run_single(run).await;
+        }
+        let mut alone = Written::default();
+        alone.note(run.shard, note)?;
+        let check = alone.on(run.shard).check;
+        Box::pin(self.exec.run_checked(SingleRun { held: true, ..run }, &check)).await
+    }
+}

@@ -1,0 +1,561 @@
+//! Statements: planned on one snapshot of the catalog and handed to what runs them.
+
+use super::{
+    indexed, large,
+    planned::{Noted, Planned, Unplanned},
+    reads::Reading,
+    replicas, self_check,
+};
+use crate::{
+    error::{SqlError, failure::Failure, number},
+    execute::{
+        Position,
+        outgoing::Outgoing,
+        relay::{Quick, ShownAs},
+        single::SingleRun,
+        statement::{Statement, single_run},
+        transaction::{Chain, Verb, written::Note},
+    },
+    session::{Session, prepared::Known},
+};
+use shardline_backend::config::ReadFrom;
+use shardline_model::{
+    catalog::Catalog,
+    id::{ShardId, TableId},
+};
+use shardline_router::{
+    lexer::Lexer,
+    numbers::Numbers,
+    plan::{InsertId, Plan, Refusal, SessionStatement, Single, Target, Traits, Write},
+    refusal::NO_SUCH_TABLE,
+    router::Scratch,
+    template::{BindError, BindInput, Template},
+    view::SessionView,
+};
+use smallvec::SmallVec;
+use std::{future::poll_fn, sync::Arc, time::Instant};
+
+/// A server's word for a statement that it runs but does not prepare.
+const UNPREPARABLE: u16 = 1295;
+
+impl Session {
+    pub(crate) async fn text(&mut self, sql: &[u8], position: Position) -> Result<(), Failure> {
+        self.statement(Statement::text(sql, position), None, Instant::now()).await
+    }
+
+    /// Plans a statement and runs it; `now` is when it came.
+    pub(crate) async fn statement(
+        &mut self,
+        statement: Statement<'_>,
+        mut known: Option<&mut Option<Known>>,
+        now: Instant,
+    ) -> Result<(), Failure> {
+        if let Err(error) = self.exec.shared.check_lease(now) {
+            return Err(Box::pin(self.refused_without_lease(error, &statement)).await);
+        }
+        if self.exec.named_locks.is_any() {
+            self.exec.check_named_locks()?;
+        }
+        let mut planned = match statement.sql.len() < large::BYTES_MIN {
+            true => self.planned(&statement, known.as_deref_mut()),
+            false => Box::pin(self.plan_large(&statement, known.as_deref_mut())).await,
+        };
+        if self.is_held(&planned) {
+            drop(planned);
+            Box::pin(self.exec.until_admitted()).await?;
+            planned = self.planned(&statement, known);
+        }
+        if self.exec.settings.read_from != ReadFrom::Primary {
+            Box::pin(replicas::lead_to_replicas(&mut self.exec, &mut planned)).await;
+        }
+        if self.exec.transaction.is_transactional() && planned.runs_on_shards() {
+            self.exec.count_statement(now);
+        }
+        if let Ok(Noted { plan, .. }) = &planned.plan {
+            self.enter_shards(plan, planned.catalog.epoch);
+        }
+        if let Ok(Noted { plan: Plan::Single(single), note, reading, .. }) = &planned.plan
+            && reading.as_deref().is_none_or(Reading::is_plain)
+            && let Some(mut running) = self.begin_short(single, note.as_ref(), &statement)
+        {
+            let mut catalog = Some(planned.catalog);
+            let quick = poll_fn(|cx| {
+                let polled = self.poll_short(&mut running, cx);
+                if polled.is_pending() && self.lets_go(&running) {
+                    // Its rows are those of now, wherever they go meanwhile.
+                    catalog = None;
+                }
+                polled
+            })
+            .await;
+            if let Quick::Ended = quick
+                && self.is_plain_end(&running)
+            {
+                return self.end_short(running);
+            }
+            let run = single_run(single, running.shard(), &statement);
+            return Box::pin(self.leave_short(running, quick, run)).await;
+        }
+        Box::pin(self.carry_out(planned, statement)).await
+    }
+
+    /// A client takes its transaction for ended once COMMIT or ROLLBACK has returned, with or without
+    /// an error. If it stayed open, the client's next writes would join it and never be committed.
+    async fn refused_without_lease(
+        &mut self,
+        error: SqlError,
+        statement: &Statement<'_>,
+    ) -> Failure {
+        let ends_transaction = matches!(
+            self.planned(statement, None).plan,
+            Ok(Noted {
+                plan: Plan::Session(
+                    SessionStatement::Commit { .. } | SessionStatement::Rollback { .. }
+                ),
+                ..
+            })
+        );
+        if ends_transaction {
+            let rollback = self.exec.transaction.finish(Verb::Rollback, Chain::No);
+            if let Err(Failure::Client(lost)) = self.exec.finish(rollback).await {
+                return lost.into();
+            }
+        }
+        error.into()
+    }
+
+    /// Plans a statement, as far as nothing has to be waited for.
+    pub(crate) fn planned(
+        &mut self,
+        statement: &Statement<'_>,
+        known: Option<&mut Option<Known>>,
+    ) -> Planned {
+        let catalog = self.exec.catalog_of(statement.sql);
+        (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
+        let plan = self.plan(statement, known, &catalog);
+        let about_last = matches!(
+            &plan,
+            Ok(Noted { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
+        );
+        if !about_last {
+            self.exec.diagnostics.begin(statement.sql, self.exec.mode);
+        }
+        if let Ok(Noted { plan, .. }) = &plan {
+            self.exec.shared.metrics.planned(plan);
+            self.exec.observed.planned(plan);
+        }
+        Planned { catalog, plan }
+    }
+
+    pub(super) async fn carry_out_once(
+        &mut self,
+        planned: Planned,
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
+        let Planned { catalog, plan } = self.planned_anew(planned, &statement).await?;
+        let noted = match plan {
+            Ok(noted) => noted,
+            Err(Unplanned::Refused(error)) => {
+                return Box::pin(self.rewritten(error, statement, catalog)).await;
+            }
+            Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
+            Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
+                let text = "a statement asked twice for sequence numbers";
+                return Err(SqlError::internal(text).into());
+            }
+        };
+        if matches!(&noted.plan, Plan::Rehearse(plan) if plan.compute.stays_home)
+            && let Some(numbers) = Numbers::of(statement.sql, self.exec.mode)
+        {
+            drop((noted, catalog));
+            return Box::pin(self.numbers_first(statement, numbers)).await;
+        }
+        let stopped = noted.timed && self.exec.stop_clock()?;
+        let is_unlimited = matches!(
+            noted.plan,
+            Plan::Write(_)
+                | Plan::Rehearse(_)
+                | Plan::Ddl(_)
+                | Plan::Session(SessionStatement::Call { .. })
+        );
+        let lifted = is_unlimited.then(|| self.exec.lift_limits());
+        let done = self.run_plan(noted, statement, catalog).await;
+        if let Some(lifted) = lifted {
+            self.exec.restore_limits(lifted);
+        }
+        if stopped {
+            self.exec.release_clock();
+        }
+        done
+    }
+
+    async fn run_plan(
+        &mut self,
+        noted: Noted,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let Noted { plan, note, reading, lookup, check, .. } = noted;
+        if let Some(reading) = reading
+            && let Some(done) =
+                Box::pin(self.read_at_level(&reading, &plan, &statement, &catalog)).await
+        {
+            return done;
+        }
+        match plan {
+            Plan::Single(single) if single.traits.locks_names => {
+                drop(catalog);
+                Box::pin(self.exec.named_lock(&single, &statement)).await
+            }
+            Plan::Single(single) => self.single(&single, statement, note, catalog).await,
+            Plan::Scatter(mut scatter) => {
+                if lookup.is_some() {
+                    Box::pin(indexed::narrow(&mut self.exec, &mut scatter, lookup)).await?;
+                }
+                if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
+                    for part in &scatter.parts {
+                        self.exec.written.note(part.shard, &note)?;
+                    }
+                }
+                if let Some(check) = check {
+                    let twice = self_check::read_twice(
+                        &mut self.exec,
+                        &scatter,
+                        &check,
+                        &statement,
+                        catalog,
+                    );
+                    return Box::pin(twice).await;
+                }
+                self.exec.in_use = Some(catalog);
+                let run = Box::pin(self.exec.run_scatter(&scatter, &statement)).await;
+                self.exec.in_use = None;
+                run
+            }
+            Plan::Compute(compute) => {
+                Box::pin(self.computed(&compute, &statement, note, catalog)).await
+            }
+            Plan::Write(write) => Box::pin(self.write(&write, statement, note, catalog)).await,
+            Plan::Rehearse(plan) => {
+                Box::pin(self.rehearsed(&plan, &statement, note, catalog)).await
+            }
+            Plan::Ddl(ddl) => {
+                // What it commits must not wait for this statement's own catalog.
+                drop(catalog);
+                Box::pin(self.ddl(&ddl, statement.sql, statement.position)).await
+            }
+            Plan::Session(SessionStatement::Call { .. } | SessionStatement::Program) => {
+                drop(catalog);
+                Box::pin(self.call(&statement)).await
+            }
+            Plan::Session(session) => {
+                drop(catalog);
+                let (protocol, position) = (statement.protocol, statement.position);
+                self.session_statement(session, statement.sql, protocol, position).await
+            }
+            Plan::Refuse(refusal) => {
+                let error = SqlError::refused(&refusal);
+                Err(self.refusal(error, statement.sql, &catalog).await)
+            }
+        }
+    }
+
+    /// Waits for what a plan lacks: sequence numbers, and units that change their shard.
+    pub(crate) async fn planned_anew(
+        &mut self,
+        planned: Planned,
+        statement: &Statement<'_>,
+    ) -> Result<Planned, Failure> {
+        let began = Instant::now();
+        let mut planned = planned;
+        loop {
+            let Planned { catalog, plan } = planned;
+            let plan = match plan {
+                Err(Unplanned::NeedsIds { table, count, above }) => {
+                    if above > 0 {
+                        self.advance(table, above).await?;
+                    }
+                    self.plan_with_ids(statement, &catalog, table, count).await
+                }
+                plan => plan,
+            };
+            match plan {
+                Err(Unplanned::Held(holds)) => {
+                    // What is acknowledged meanwhile must not wait for this statement.
+                    drop(catalog);
+                    self.wait_for_cutover(&holds, began).await?;
+                    planned = self.planned(statement, None);
+                }
+                Err(Unplanned::Locked(locks)) => {
+                    drop(catalog);
+                    Box::pin(self.wait_for_unlock(&locks)).await?;
+                    planned = self.planned(statement, None);
+                }
+                plan => {
+                    if let Ok(Noted { plan, .. }) = &plan {
+                        self.enter_shards(plan, catalog.epoch);
+                    }
+                    return Ok(Planned { catalog, plan });
+                }
+            }
+        }
+    }
+
+    /// What a client is told of a statement that is not run here: what a server says, when
+    /// no server would run it either (a misspelt word, an unknown column).
+    pub(crate) async fn refusal(
+        &mut self,
+        error: SqlError,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Failure {
+        let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
+        let asks = [number::NOT_SUPPORTED, NO_SUCH_TABLE].contains(&error.number)
+            && Lexer::tokenize(sql, self.exec.mode)
+                .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
+        if !asks {
+            return error.into();
+        }
+        // The server's answer would tell an account about tables that it may not use.
+        if !self.views_written
+            && let Err(denied) = self.check_text(sql, catalog)
+        {
+            return denied.into();
+        }
+        match self.prepare_on_shard(sql, catalog).await {
+            Err(Failure::Sql(told)) if told.is_from_server() && told.number != UNPREPARABLE => {
+                told.into()
+            }
+            Err(Failure::Client(lost)) => lost.into(),
+            Ok(_) | Err(_) => error.into(),
+        }
+    }
+
+    /// The template of a text that the account may run, on one snapshot.
+    pub(crate) async fn template(
+        &mut self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+        scratch: &mut Scratch,
+    ) -> Result<Arc<Template>, SqlError> {
+        let template = self.template_off_worker(sql, catalog, scratch).await?;
+        let privileged = self.check_template(&template, sql, catalog)?;
+        self.exec.state.set_privileged(privileged);
+        Ok(template)
+    }
+
+    /// The same of a text whose rights were looked at.
+    pub(crate) fn template_of_any(
+        &self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+        scratch: &mut Scratch,
+    ) -> Result<Arc<Template>, SqlError> {
+        let template = self.exec.shared.router.prepare(sql, &self.view(), catalog, scratch);
+        template.map_err(|refusal| SqlError::refused(&refusal))
+    }
+
+    fn plan(
+        &mut self,
+        statement: &Statement<'_>,
+        known: Option<&mut Option<Known>>,
+        catalog: &Arc<Catalog>,
+    ) -> Result<Noted, Unplanned> {
+        let may_everything = self.may_everything(catalog);
+        let view = SessionView {
+            database: self.exec.state.database(),
+            sql_mode: self.exec.mode,
+            allow_explicit_ids: self.exec.settings.allow_explicit_ids,
+        };
+        let mut prepare =
+            || self.exec.shared.router.prepare(statement.sql, &view, catalog, &mut self.scratch);
+        let template;
+        let (template, literals) = match known {
+            Some(slot) => {
+                let current = slot.take().filter(|known| known.holds(&view, catalog.planned));
+                let known = match current {
+                    Some(known) => known,
+                    None => {
+                        let template = prepare().map_err(refused)?;
+                        Known::new(&view, catalog.planned, template, &self.scratch)
+                    }
+                };
+                let known = slot.insert(known);
+                (&*known.template, &*known.literals)
+            }
+            None => {
+                template = prepare().map_err(refused)?;
+                (&*template, self.scratch.literals())
+            }
+        };
+        if may_everything {
+            self.exec.state.set_privileged(true);
+        } else if !self.views_written {
+            let privileged = self.check_template(template, statement.sql, catalog);
+            self.exec.state.set_privileged(privileged.map_err(Unplanned::Refused)?);
+        }
+        let worker = self.exec.seat.worker();
+        let of_rows = template.is_of_rows();
+        self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
+        self.exec.shared.statistics.is_traced(&mut self.exec.observed, statement.sql);
+        let limit = self.exec.state.variable("sql_select_limit");
+        self.exec.values.select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
+        let mut input = BindInput {
+            sql: statement.sql,
+            literals,
+            params: statement.literals,
+            session: &self.exec.values,
+            catalog,
+            ids: None,
+        };
+        loop {
+            match template.bind(&input) {
+                Ok(plan) => {
+                    if self.may_meet_moves(template) {
+                        self.check_moves(template, &input, &plan)?;
+                    }
+                    self.exec.observed.reaches(template, &input, &plan);
+                    return Ok(self.noted(template, &input, plan));
+                }
+                Err(BindError::Refused(refusal)) => return Err(refused(refusal)),
+                Err(BindError::NeedsIds { table, count, above }) => {
+                    let ids = (above == 0)
+                        .then(|| self.exec.shared.sequences.take_now(table, count))
+                        .flatten();
+                    if ids.is_none() || input.ids.is_some() {
+                        return Err(Unplanned::NeedsIds { table, count, above });
+                    }
+                    input.ids = ids;
+                }
+            }
+        }
+    }
+
+    async fn plan_with_ids(
+        &mut self,
+        statement: &Statement<'_>,
+        catalog: &Arc<Catalog>,
+        table: TableId,
+        count: u64,
+    ) -> Result<Noted, Unplanned> {
+        let ids =
+            self.exec.shared.sequences.take(table, count).await.map_err(Unplanned::Refused)?;
+        let mut scratch = Scratch::new();
+        let template = self.template_of_any(statement.sql, catalog, &mut scratch);
+        let input = BindInput {
+            sql: statement.sql,
+            literals: scratch.literals(),
+            params: statement.literals,
+            session: &self.exec.values,
+            catalog,
+            ids: Some(ids),
+        };
+        let template = template.map_err(Unplanned::Refused)?;
+        let plan = template.bind(&input).map_err(|error| match error {
+            BindError::Refused(refusal) => refused(refusal),
+            BindError::NeedsIds { table, count, above } => {
+                Unplanned::NeedsIds { table, count, above }
+            }
+        })?;
+        if self.may_meet_moves(&template) {
+            self.check_moves(&template, &input, &plan)?;
+        }
+        self.exec.shared.metrics.planned(&plan);
+        self.exec.observed.planned(&plan);
+        self.exec.observed.reaches(&template, &input, &plan);
+        Ok(self.noted(&template, &input, plan))
+    }
+
+    async fn single(
+        &mut self,
+        single: &Single,
+        statement: Statement<'_>,
+        note: Option<Note>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        if let InsertId::Explicit { high, table, .. } = single.insert_id {
+            self.advance(table, high).await?;
+        }
+        let edited;
+        let single = match self.asks_of_server(single, statement.sql) {
+            true => {
+                edited = Box::pin(self.as_one_server(single, statement.sql)).await?;
+                edited.as_ref().unwrap_or(single)
+            }
+            false => single,
+        };
+        // Reads hold the catalog too: units that it names must stay where they are until then.
+        let candidates: SmallVec<[ShardId; 4]> = match single.target {
+            Target::Shard(shard) => SmallVec::from_slice(&[shard]),
+            Target::Any => self.shards_for(statement.sql, &catalog),
+        };
+        let mut candidates = candidates.into_iter().peekable();
+        while let Some(shard) = candidates.next() {
+            let run = single_run(single, shard, &statement);
+            match self.run_noted(run, note.as_ref()).await {
+                Err(Failure::Sql(error))
+                    if error.is_unreachable_shard() && candidates.peek().is_some() => {}
+                outcome => return outcome,
+            }
+        }
+        Err(SqlError::no_shards().into())
+    }
+
+    pub(crate) async fn advance(&self, table: TableId, high: u64) -> Result<(), Failure> {
+        if !self.exec.shared.sequences.advance_now(table, high) {
+            Box::pin(self.exec.shared.sequences.advance(table, high)).await?;
+        }
+        Ok(())
+    }
+
+    /// The shards that may run this text, which any shard can run unless it names a temporary table.
+    pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
+        match self.exec.temporary.home_of(sql) {
+            Some(home) => SmallVec::from_slice(&[home]),
+            None => self.exec.any_shards(catalog),
+        }
+    }
+
+    async fn write(
+        &mut self,
+        write: &Write,
+        statement: Statement<'_>,
+        note: Option<Note>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        if let Some(load) = &write.load {
+            // The client may take its time.
+            drop(catalog);
+            return Box::pin(self.load(load, statement)).await;
+        }
+        if let InsertId::Explicit { high, table, .. } = write.insert_id {
+            self.advance(table, high).await?;
+        }
+        let Some(part) = write.alone() else {
+            let noted = note.unwrap_or_default();
+            for part in write.statements() {
+                self.exec.written.note(part.shard, &noted)?;
+            }
+            return Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
+        };
+        let traits = Traits {
+            writes: true,
+            opens_no_snapshot: write.opens_no_snapshot,
+            ..Traits::default()
+        };
+        let run = SingleRun {
+            shard: part.shard,
+            outgoing: Outgoing::Query(&part.sql),
+            traits,
+            insert_id: write.insert_id,
+            position: statement.position,
+            held: false,
+            shown: &ShownAs::Own,
+        };
+        self.run_noted(run, note.as_ref()).await
+    }
+}
+
+fn refused(refusal: Refusal) -> Unplanned {
+    Unplanned::Refused(SqlError::refused(&refusal))
+}

@@ -1,0 +1,92 @@
+//! `shardline_read_from`: reads that commit nothing and lock nothing go to replicas where a session wants that. It never
+//! sees less than it has seen or written before, nor a shard as it was before rows or schemas changed places.
+
+use super::planned::{Noted, Planned};
+use crate::execute::Executor;
+use shardline_backend::Reading;
+use shardline_model::id::ShardId;
+use shardline_router::plan::{Plan, Single, Target, Traits};
+use smallvec::SmallVec;
+use std::time::Instant;
+
+fn only_reads(traits: Traits) -> bool {
+    !traits.writes && !traits.locks && !traits.locks_names
+}
+
+/// Puts replicas in place of the shards of a plan, where it may be run there and they have caught up.
+pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned) {
+    let Planned { catalog, plan } = planned;
+    let noted = match plan {
+        Ok(noted) => noted,
+        Err(why) => {
+            if why.may_write() {
+                exec.seen.ask_primary();
+            }
+            return;
+        }
+    };
+    let may = catalog.under.is_none()
+        && !exec.transaction.is_transactional()
+        && matches!(noted, Noted { note: None, reading: None, lookup: None, check: None, .. });
+    let mut any = None;
+    let targets: SmallVec<[&mut ShardId; 4]> = match &mut noted.plan {
+        Plan::Single(Single { target, traits, .. }) if may && only_reads(*traits) => {
+            if let Target::Any = target
+                && let Some(shard) = exec.any_shards(catalog).first()
+            {
+                any = Some(*shard);
+                *target = Target::Shard(*shard);
+            }
+            match target {
+                Target::Shard(shard) => smallvec::smallvec![shard],
+                Target::Any => SmallVec::new(),
+            }
+        }
+        Plan::Scatter(scatter) if may && only_reads(scatter.traits) => {
+            scatter.parts.iter_mut().map(|part| &mut part.shard).collect()
+        }
+        Plan::Refuse(_) => return,
+        Plan::Single(_)
+        | Plan::Scatter(_)
+        | Plan::Compute(_)
+        | Plan::Write(_)
+        | Plan::Rehearse(_)
+        | Plan::Ddl(_)
+        | Plan::Session(_) => return exec.seen.ask_primary(),
+    };
+    let now = Instant::now();
+    let pools = exec.shared.pools.clone();
+    let oldest = now.checked_sub(exec.settings.read_lag).unwrap_or(now);
+    let since = exec.seen.until(now).max(Some(pools.heard_of(catalog).unwrap_or(now)));
+    let since = since.map_or(oldest, |since| since.max(oldest));
+    let (from, session) = (exec.settings.read_from, exec.registration.id);
+    let reading = Reading { from, catalog, session };
+    // All are asked before any is waited for.
+    let mut readers: SmallVec<[_; 4]> = SmallVec::new();
+    for target in targets {
+        let Some(reader) = pools.reader(*target, reading) else {
+            exec.seen.ask_primary();
+            continue;
+        };
+        let stays = exec.seen.last.contains(&(*target, reader.id()));
+        let since = if stays { since } else { now };
+        let shows = reader.shows(since);
+        readers.push((target, reader, since, shows));
+    }
+    for (target, reader, since, shows) in readers {
+        if shows || reader.waited_for(since).await {
+            exec.seen.read(*target, reader.id());
+            *target = reader.id();
+            exec.shared.metrics.replica_reads.increment(1);
+        } else {
+            exec.seen.ask_primary();
+        }
+    }
+    if let Some(any) = any
+        && let Plan::Single(Single { target, .. }) = &mut noted.plan
+        && matches!(target, Target::Shard(shard) if *shard == any)
+    {
+        // No replica has taken it: where its shard is down, others can answer.
+        *target = Target::Any;
+    }
+}

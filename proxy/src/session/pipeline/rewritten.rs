@@ -1,0 +1,147 @@
+//! Statements that are written anew before they are planned: those with views or numbers of sequences, searches WITH QUERY EXPANSION,
+//! and those whose parameters or names have to be written in another way.
+
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::statement::Statement,
+    session::{Session, statements::named::with_values},
+};
+use shardline_model::catalog::Catalog;
+use shardline_router::{
+    expand::{self, Reading},
+    lexer::Lexer,
+    numbers::Numbers,
+    plan::Refusal,
+    refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
+    search::Expansion,
+    template::written,
+};
+use std::{borrow::Cow, sync::Arc, time::Instant};
+
+impl Session {
+    /// Runs a statement of which the router has asked for another text, or tells why it is refused.
+    pub(super) async fn rewritten(
+        &mut self,
+        error: SqlError,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        match error.number {
+            _ if error.is_access_denied() => Err(error.into()),
+            OF_VIEW => Box::pin(self.through_views(statement, catalog)).await,
+            OF_SEARCH => Box::pin(self.search_twice(statement, catalog)).await,
+            OF_PARAMETERS if statement.literals.is_none() => {
+                Err(SqlError::refused(&Refusal::syntax(error.message_text(), "")).into())
+            }
+            OF_PARAMETERS => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                self.statement(statement.written_as(&text), None, Instant::now()).await
+            }
+            OF_NAMES => {
+                drop(catalog);
+                let text = self.with_literals(&statement)?;
+                let run = async |own: &mut Self, text: &[u8]| {
+                    own.statement(statement.written_as(text), None, Instant::now()).await
+                };
+                Box::pin(self.as_utf8(&text, run)).await
+            }
+            _ => Err(self.refusal(error, statement.sql, &catalog).await),
+        }
+    }
+
+    /// The text of a statement with its parameters written out.
+    pub(crate) fn with_literals<'a>(
+        &self,
+        statement: &Statement<'a>,
+    ) -> Result<Cow<'a, [u8]>, SqlError> {
+        let Some(literals) = statement.literals.filter(|literals| !literals.is_empty()) else {
+            return Ok(Cow::Borrowed(statement.sql));
+        };
+        let values: Vec<_> =
+            literals.iter().map(|literal| written(literal, self.exec.mode)).collect();
+        Ok(Cow::Owned(with_values(statement.sql, self.exec.mode, &values)?))
+    }
+
+    /// Runs a statement with its views written out.
+    async fn through_views(
+        &mut self,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let (text, is_hidden) = match self.without_views(statement.sql, &catalog) {
+            Ok(written) => written,
+            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
+        };
+        self.check_text(statement.sql, &catalog)?;
+        let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
+        if Lexer::tokenize(statement.sql, self.exec.mode)
+            .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
+        {
+            // A server says whether rows may be changed through it.
+            self.prepare_on_shard(statement.sql, &catalog).await?;
+        }
+        drop(catalog);
+        let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
+        self.views_written = true;
+        let done =
+            self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
+        self.views_written = false;
+        if let Some(temporary) = aside {
+            self.exec.temporary = temporary;
+        }
+        done
+    }
+
+    /// The text with its views written out, and whether it must not see the session's temporary tables, which hide theirs.
+    pub(crate) fn without_views(
+        &self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+    ) -> Result<(Vec<u8>, bool), SqlError> {
+        let reading = Reading {
+            database: self.exec.state.database(),
+            mode: self.exec.mode,
+            utf8: self.exec.state.names().client_is_utf8(),
+            catalog: &self.exec.temporary.over_all(catalog),
+        };
+        // It needs neither those tables nor their connection.
+        let is_apart = self.exec.temporary.is_any()
+            && catalog.under.is_none()
+            && !self.exec.transaction.is_transactional();
+        let written = match expand::views(sql, &reading) {
+            Err(_) if is_apart => {
+                expand::views(sql, &Reading { catalog, ..reading }).map(|text| (text, true))
+            }
+            written => written.map(|text| (text, false)),
+        };
+        written.map_err(|refusal| SqlError::refused(&refusal))
+    }
+
+    /// Takes an INSERT's numbers, then runs it with them.
+    pub(super) async fn numbers_first(
+        &mut self,
+        statement: Statement<'_>,
+        numbers: Numbers<'_>,
+    ) -> Result<(), Failure> {
+        let taken = self.rows(&numbers.query()).await?.rows;
+        let row = taken.first().ok_or_else(|| SqlError::internal("a sequence gave no number"))?;
+        let text = numbers.written(row.iter().map(|number| number.as_deref().unwrap_or(b"NULL")));
+        self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
+    }
+
+    /// Asks all shards for the texts that a search finds, then runs the statement with their words.
+    async fn search_twice(
+        &mut self,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let expansion = Expansion::of(statement.sql, statement.literals, &self.view(), &catalog);
+        let expansion =
+            expansion.ok_or_else(|| SqlError::internal("a search is not found again"))?;
+        drop(catalog);
+        let found = self.rows(&expansion.query).await?.rows;
+        let text = expansion.expanded(found.iter().flatten().filter_map(Option::as_deref));
+        self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
+    }
+}

@@ -1,0 +1,242 @@
+//! What the session's account may do. Servers are asked by accounts of the proxy's own, so it is looked at here,
+//! before anything reaches them.
+
+use crate::{cluster::peers::PEER_USER, error::SqlError, session::Session};
+use shardline_model::{
+    catalog::Catalog,
+    definer::Definer,
+    id::Epoch,
+    rights::{self as held, Privileges, Scope},
+    roles::Held,
+};
+use shardline_router::{
+    definer::Clauses,
+    plan::{Refusal, TableName},
+    rights::{self, Need},
+    template::Template,
+};
+
+/// Whether an account may do everything, as of a version of the catalog.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Known {
+    planned: Epoch,
+    is_free: bool,
+}
+
+impl Session {
+    /// Whether the account may do everything, so that nothing has to be asked. Most may.
+    #[inline]
+    pub(super) fn may_everything(&mut self, catalog: &Catalog) -> bool {
+        match self.known_rights {
+            Some(known) if known.planned == catalog.planned => known.is_free,
+            _ => {
+                let is_free = self.needs_no_check(catalog);
+                self.known_rights = Some(Known { planned: catalog.planned, is_free });
+                is_free
+            }
+        }
+    }
+
+    pub(crate) fn needs_no_check(&self, catalog: &Catalog) -> bool {
+        self.rights(catalog).is_all() && !self.exec.shared.limited_definers.exist(catalog)
+    }
+
+    /// With those of the roles that the session has taken on.
+    pub(crate) fn rights<'c>(&self, catalog: &'c Catalog) -> Held<'c> {
+        match self.user == PEER_USER {
+            true => Held::own(&held::EVERYTHING),
+            false => match &self.definer {
+                Some(definer) => definer_rights(catalog, definer),
+                None => catalog.rights_of(&self.user, &self.roles),
+            },
+        }
+    }
+
+    /// The account whose privileges apply: a running procedure's definer, or the session's own.
+    pub(crate) fn current_user(&self) -> &str {
+        self.definer.as_deref().unwrap_or(&self.user)
+    }
+
+    /// The definer of a new view or routine. A restore runs as no account, so an object that its
+    /// backup has without a definer stays without one.
+    pub(crate) fn definer_of(&self, clauses: Clauses) -> Option<Definer> {
+        let has_account = clauses.account.is_some() || self.current_user() != PEER_USER;
+        has_account.then(|| clauses.or_default(self.current_user()))
+    }
+
+    /// Runs the following statements as a procedure's definer, or as the session's account again.
+    /// Returns the previous definer.
+    pub(crate) fn set_definer(&mut self, definer: Option<String>) -> Option<String> {
+        let previous = std::mem::replace(&mut self.definer, definer);
+        self.known_rights = None;
+        self.exec.values.current_user = format!("{}@%", self.current_user());
+        previous
+    }
+
+    /// Refuses a procedure that the current account, or the definer it runs as, may not execute.
+    pub(crate) fn check_execute(
+        &self,
+        name: &TableName,
+        definer: Option<&Definer>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        check_execute(name, &self.rights(catalog), (self.current_user(), &self.host))?;
+        match definer.and_then(Definer::runs_as) {
+            Some(user) if !catalog.users.contains_key(user) => Err(SqlError::no_such_definer(user)),
+            Some(user) => check_execute(name, &definer_rights(catalog, user), (user, "%")),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the account may do something everywhere.
+    pub(crate) fn may(&self, privileges: Privileges) -> bool {
+        self.rights(&self.exec.catalog()).everywhere().has(privileges)
+    }
+
+    /// Refuses a statement that the account may not run; `template` is that of the text. Returns
+    /// whether the backend connection needs its privileged role for it.
+    pub(super) fn check_template(
+        &self,
+        template: &Template,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Result<bool, SqlError> {
+        // What a statement needs is not even asked for those who may do everything.
+        if self.needs_no_check(catalog) {
+            return Ok(true);
+        }
+        self.check_statement(template.needs(sql, &self.view(), catalog), catalog)
+    }
+
+    /// Checks a text that has no template, and chooses the backend role for it.
+    pub(crate) fn check_text(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), SqlError> {
+        let is_checked = !self.needs_no_check(catalog);
+        self.check_resolved(is_checked.then(|| rights::needs(sql, &self.view(), catalog)), catalog)
+    }
+
+    /// Checks the privileges that a statement needs, and chooses the backend role for it. `None`
+    /// means that the session is exempt from checks.
+    pub(crate) fn check_resolved(
+        &mut self,
+        needs: Option<Result<Vec<Need>, Refusal>>,
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let privileged = match needs {
+            None => true,
+            Some(Ok(needs)) => self.check_statement(&needs, catalog)?,
+            Some(Err(_)) if self.rights(catalog).is_all() => true,
+            Some(Err(refusal)) => return Err(SqlError::refused(&refusal)),
+        };
+        self.exec.state.set_privileged(privileged);
+        Ok(())
+    }
+
+    fn check_statement(&self, needs: &[Need], catalog: &Catalog) -> Result<bool, SqlError> {
+        self.check_needs(needs, catalog)?;
+        // SUPER may set restricted session variables, which every later statement carries.
+        let is_super = self.rights(catalog).everywhere().has(Privileges::SUPER);
+        Ok(is_super || needs.iter().any(Need::needs_backend_role))
+    }
+
+    /// Refuses to show what is in a database in which the account has no right at all.
+    pub(crate) fn check_reach(&self, database: &str, catalog: &Catalog) -> Result<(), SqlError> {
+        self.check_needs(&[Need::Any { database: database.to_owned() }], catalog)
+    }
+
+    pub(crate) fn check_needs(&self, needs: &[Need], catalog: &Catalog) -> Result<(), SqlError> {
+        let rights = self.rights(catalog);
+        let account = (self.current_user(), self.host.as_str());
+        needs.iter().try_for_each(|need| match need {
+            Need::Nested { account: definer, view, need } => {
+                let checked = match definer {
+                    _ if view.is_none() && self.is_of_temporary(need) => Ok(()),
+                    None => check(need, &rights, account),
+                    Some(name) if !catalog.users.contains_key(name) => {
+                        return Err(SqlError::no_such_definer(name));
+                    }
+                    Some(name) => check(need, &definer_rights(catalog, name), (name, "%")),
+                };
+                // The client must not learn what the view reads.
+                checked.map_err(|error| match view {
+                    Some(view) => SqlError::view_invalid(&view.database, &view.table),
+                    None => error,
+                })
+            }
+            _ if rights.is_all() || self.is_of_temporary(need) => Ok(()),
+            _ => check(need, &rights, account),
+        })
+    }
+
+    /// A session needs no privilege on its own temporary tables.
+    fn is_of_temporary(&self, need: &Need) -> bool {
+        matches!(need, Need::Table { name, .. } | Need::AnyOnTable { name } | Need::Listing { name } if self.exec.temporary.has(name))
+    }
+}
+
+/// Roles do not apply to a definer.
+fn definer_rights<'c>(catalog: &'c Catalog, definer: &str) -> Held<'c> {
+    catalog.rights_of(definer, &[])
+}
+
+/// Checks one need against the privileges of `account`, which is a user and a host.
+fn check(need: &Need, rights: &Held<'_>, account: (&str, &str)) -> Result<(), SqlError> {
+    let (user, _) = account;
+    let require =
+        |holds: bool, error: &dyn Fn() -> SqlError| if holds { Ok(()) } else { Err(error()) };
+    match need {
+        Need::Everywhere(wanted) => match wanted.without(rights.everywhere()) {
+            Privileges::NONE => Ok(()),
+            missing => Err(SqlError::denied_everywhere(&missing.names())),
+        },
+        Need::Database { name, privileges } => {
+            require(rights.on(name, None).has(*privileges), &|| {
+                SqlError::denied_on_database(user, name)
+            })
+        }
+        Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
+            let missing = privileges.without(rights.on(&name.database, Some(&name.table)));
+            match missing.names().first() {
+                None => Ok(()),
+                Some(_) if missing.has(Privileges::LOCK_TABLES) => {
+                    Err(SqlError::denied_on_database(user, &name.database))
+                }
+                Some(command) => {
+                    Err(SqlError::denied_on_table(command, account, &name.database, &name.table))
+                }
+            }
+        }
+        Need::AnyOnTable { name } => {
+            let TableName { database, table } = name;
+            let on_tables =
+                Privileges::all_on(&Scope::Table { database: String::new(), table: String::new() });
+            let holds = on_tables.without(rights.on(database, Some(table))) != on_tables;
+            require(holds, &|| SqlError::denied_on_table("SHOW", account, database, table))
+        }
+        Need::Listing { name: TableName { database, table } } => {
+            let held = rights.on(database, Some(table));
+            let holds = held.has(Privileges::SELECT) || held != rights.on(database, None);
+            require(holds, &|| SqlError::denied_on_table("SELECT", account, database, table))
+        }
+        Need::Definer { account } => {
+            let holds = account == user || rights.everywhere().has(Privileges::SUPER);
+            require(holds, &|| SqlError::denied_everywhere(&["SUPER"]))
+        }
+        Need::Function { name } => check_execute(name, rights, account),
+        Need::Any { database } => {
+            require(rights.reaches(database), &|| SqlError::denied_on_database(user, database))
+        }
+        Need::BackendRole => Ok(()),
+        Need::Nested { .. } => Err(SqlError::internal("a nested privilege check is nested again")),
+    }
+}
+
+fn check_execute(
+    name: &TableName,
+    rights: &Held<'_>,
+    account: (&str, &str),
+) -> Result<(), SqlError> {
+    match rights.on(&name.database, None).has(Privileges::EXECUTE) {
+        true => Ok(()),
+        false => Err(SqlError::denied_on_routine(account, &name.database, &name.table)),
+    }
+}

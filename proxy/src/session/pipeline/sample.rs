@@ -1,0 +1,41 @@
+//! The text of a slow statement with its values: for those who may see them, and for the servers' plan of it.
+
+use crate::session::{Session, parameters, statements::named::with_values};
+use shardline_router::literal_text;
+use shardline_wire::{command::Command, statement::Execute};
+use std::{borrow::Cow, sync::Arc};
+
+/// Longer ones are not kept.
+const BYTES_MAX: usize = 4_096;
+
+impl Session {
+    /// The text of a command that has ended; None when it is long or not in UTF-8.
+    pub(crate) fn sample(&self, command: &[u8]) -> Option<Arc<str>> {
+        if command.len() > BYTES_MAX || self.wide.is_some() {
+            return None;
+        }
+        let text = match Command::decode(command).ok()? {
+            Command::Query(sql) => Cow::Borrowed(sql),
+            Command::StmtExecute { statement_id, payload } => {
+                Cow::Owned(self.executed(statement_id, payload)?)
+            }
+            _ => return None,
+        };
+        let text = std::str::from_utf8(&text).ok().filter(|text| text.len() <= BYTES_MAX)?;
+        Some(text.into())
+    }
+
+    /// A prepared statement with the values of its last execution.
+    fn executed(&self, id: u32, payload: &[u8]) -> Option<Vec<u8>> {
+        let prepared = self.statements.get(id)?;
+        if prepared.had_long || prepared.sql.len() > BYTES_MAX {
+            return None;
+        }
+        let types = prepared.types.as_deref();
+        let execute = Execute::decode(payload, prepared.parameters, types, &prepared.long).ok()?;
+        let types = types.unwrap_or_default();
+        let literals = parameters::literals(types, &execute.values, self.exec.mode.utf8);
+        let texts = literals.iter().map(|value| literal_text(value, self.exec.mode));
+        with_values(&prepared.sql, self.exec.mode, &texts.collect::<Vec<_>>()).ok()
+    }
+}

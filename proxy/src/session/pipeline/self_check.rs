@@ -1,0 +1,131 @@
+//! `shardline_self_check_ratio`: a share of the reads that several shards answer is answered once more, by one server from
+//! the shards' rows, in the same snapshots. Both must say the same.
+
+use crate::{
+    cluster::self_checks::{SelfChecks, Share, WHOLE},
+    error::{
+        SqlError,
+        failure::{ClientLost, Failure},
+    },
+    execute::{
+        Executor,
+        statement::{Statement, single_run},
+        transaction::{Chain, Verb},
+    },
+    telemetry::summed::Summed,
+};
+use shardline_meta_client::difference::Difference;
+use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_router::{
+    plan::{Compute, Plan, Scatter},
+    template::{BindInput, Template},
+};
+use std::sync::Arc;
+
+/// Another way to answer a read.
+#[derive(Debug)]
+pub(crate) struct Check {
+    pub(crate) compute: Compute,
+    /// The statement without its values.
+    pub(crate) text: Arc<str>,
+}
+
+/// Another way to answer a read of several shards, when it is one of those that are answered twice.
+pub(crate) fn check(
+    exec: &Executor,
+    template: &Template,
+    input: &BindInput<'_>,
+    plan: &Plan,
+) -> Option<Box<Check>> {
+    let Plan::Scatter(scatter) = plan else { return None };
+    let checks = &exec.shared.self_checks;
+    let share = exec.settings.self_check.unwrap_or_else(|| checks.share());
+    if exec.transaction.is_transactional() || !checks.is_due(share) {
+        return None;
+    }
+    let compute = template.again(input, scatter)?;
+    Some(Box::new(Check { compute, text: template.digest().text.clone() }))
+}
+
+/// Answers a read, and then sees whether the other way would have given the same.
+pub(super) async fn read_twice(
+    exec: &mut Executor,
+    scatter: &Scatter,
+    check: &Check,
+    statement: &Statement<'_>,
+    catalog: Arc<Catalog>,
+) -> Result<(), Failure> {
+    let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
+    exec.in_use = Some(catalog);
+    exec.transaction.begin_read();
+    exec.summed = Some(Box::new(Summed::new(&scatter.merge)));
+    let run = exec.run_scatter(scatter, statement).await;
+    let summed = exec.summed.take();
+    let mut lost: Option<ClientLost> = None;
+    if let (Ok(()), Some(summed), true) = (&run, summed, exec.transaction.is_transactional()) {
+        // The client does not wait for it.
+        lost = exec.client.flush(&exec.registration.kill).await.err();
+        let first = shards.first().copied().ok_or_else(SqlError::no_shards)?;
+        let run = single_run(&check.compute.statement, first, statement);
+        match exec.sum_again(&check.compute, run, shards, &summed).await {
+            Ok(again) => judge(exec, &summed, &again, &check.text).await,
+            Err(Failure::Client(client)) => lost = Some(client),
+            Err(failure) => {
+                exec.shared.self_checks.counted[2].increment(1);
+                tracing::debug!(?failure, "a read was not checked");
+            }
+        }
+    }
+    // Whatever went wrong may have ended it already.
+    if exec.transaction.is_transactional() {
+        let finish = exec.transaction.finish(Verb::Rollback, Chain::No);
+        // The answer is told by now.
+        let _ = exec.finish(finish).await;
+    }
+    exec.in_use = None;
+    match lost {
+        Some(lost) => Err(lost.into()),
+        None => run,
+    }
+}
+
+async fn judge(exec: &Executor, one: &Summed, other: &Summed, statement: &str) {
+    let same = one.agrees(other);
+    exec.shared.self_checks.found(same);
+    if !same {
+        let (merged, computed) = (one.told(), other.told());
+        tracing::error!(
+            statement,
+            merged,
+            computed,
+            "TWO WAYS TO ANSWER A READ DIFFER; please report it with this line"
+        );
+        let (merged, computed) = (one.digest(), other.digest());
+        let evidence = format!("merged = {merged}, computed = {computed}: {statement}");
+        Difference::report(&exec.shared.meta, evidence).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_numbers_up_to_one() {
+        assert_eq!(Share::parse("0.01"), Some(Share(10_000)));
+        assert_eq!(Share::parse("'1'"), Some(Share(WHOLE)));
+        assert_eq!(Share::parse("DEFAULT"), Some(Share(0)));
+        assert_eq!(Share(10_000).to_string(), "0.01");
+        for text in ["1.1", "-0.1", "often", "NaN", ""] {
+            assert_eq!(Share::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn of_a_hundredth_one_in_a_hundred_is_due() {
+        let checks = SelfChecks::default();
+        let due = (0..1_000).filter(|_| checks.is_due(Share(10_000))).count();
+        assert_eq!(due, 10);
+        assert!(checks.is_due(Share(WHOLE)) && !checks.is_due(Share(0)));
+    }
+}

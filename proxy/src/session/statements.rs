@@ -1,0 +1,23 @@
+//! Statements that the proxy implements itself instead of forwarding them, one module per family.
+
+mod accounts;
+mod audited;
+pub(crate) mod ddl;
+mod explain;
+mod load;
+pub(super) mod locked;
+mod maintain;
+pub(super) mod named;
+mod operations;
+pub(crate) mod procedure;
+mod routine;
+mod session_statement;
+mod set;
+mod set_values;
+pub(crate) mod show;
+mod shown;
+mod system_tables;
+mod table_status;
+mod temporary;
+pub(crate) mod transactions;
+pub(crate) mod trigger;

@@ -1,0 +1,258 @@
+//! Roles: made, granted and taken on. A session has the rights of those that it has taken on beside its account's own.
+
+use super::{Book, NOT_THERE, THERE_ALREADY, new_user};
+use crate::{cluster::schema::quoted, error::SqlError, session::Session};
+use shardline_model::{
+    catalog::{Catalog, User},
+    rights::{self, Grant, Privileges},
+    roles::Membership,
+};
+use shardline_router::plan::{RoleChoice, WhereThere};
+
+impl Session {
+    /// SET ROLE.
+    pub(crate) fn set_roles(&mut self, choice: &RoleChoice) -> Result<(), SqlError> {
+        let catalog = self.exec.catalog();
+        let account = catalog.users.get(&self.user);
+        let roles = account.map_or(&rights::NOTHING.roles, |user| &user.rights.roles).clone();
+        self.roles = match choice {
+            RoleChoice::Named(names) => {
+                match names.iter().find(|name| !roles.contains_key(*name)) {
+                    Some(stranger) => return Err(SqlError::invalid_role(stranger)),
+                    None => names.clone(),
+                }
+            }
+            RoleChoice::None => Vec::new(),
+            RoleChoice::All { except } => {
+                roles.into_keys().filter(|name| !except.contains(name)).collect()
+            }
+            RoleChoice::Default => defaults(account.map(AsRef::as_ref)),
+        };
+        self.note_roles();
+        Ok(())
+    }
+
+    /// What a session begins with.
+    pub(crate) fn take_default_roles(&mut self) {
+        self.roles = defaults(self.exec.catalog().users.get(&self.user).map(AsRef::as_ref));
+        self.note_roles();
+    }
+
+    fn note_roles(&mut self) {
+        self.known_rights = None;
+        self.exec.values.current_role =
+            match self.exec.shared.wire.server_version.contains("MariaDB") {
+                true => self.roles.first().cloned(),
+                false if self.roles.is_empty() => Some("NONE".to_owned()),
+                false => {
+                    let name = |role: &String| format!("{}@`%`", quoted(role));
+                    Some(self.roles.iter().map(name).collect::<Vec<_>>().join(","))
+                }
+            };
+    }
+
+    /// Whether the account may grant all of these roles by an option of its own.
+    pub(super) fn may_grant_roles(&self, roles: &[String]) -> bool {
+        let catalog = self.exec.catalog();
+        let own = catalog.users.get(&self.user);
+        let may = |role| {
+            own.and_then(|own| own.rights.roles.get(role)).is_some_and(|role| role.may_grant)
+        };
+        roles.iter().all(may)
+    }
+}
+
+fn defaults(account: Option<&User>) -> Vec<String> {
+    let roles = account.into_iter().flat_map(|account| &account.rights.roles);
+    roles.filter(|(_, role)| role.is_default).map(|(name, _)| name.clone()).collect()
+}
+
+/// What SHOW GRANTS says of an account whose session has taken on these roles. A role has its own at all times.
+pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec<String> {
+    let named = |user: &User| match user.admission.is_role {
+        true => quoted(&user.name),
+        false => format!("{}@`%`", quoted(&user.name)),
+    };
+    let mut lines = Vec::new();
+    let own: Vec<String> = account.rights.roles.keys().cloned().collect();
+    let taken = if account.admission.is_role { &own } else { taken };
+    let inherited = catalog.with_inherited(taken.iter());
+    for user in std::iter::once(account).chain(inherited) {
+        let to = named(user);
+        for (role, membership) in &user.rights.roles {
+            let option = if membership.may_grant { " WITH ADMIN OPTION" } else { "" };
+            lines.push(format!("GRANT {} TO {to}{option}", quoted(role)));
+        }
+        let option = |grant: &Grant| match grant.privileges.has(Privileges::GRANT_OPTION) {
+            true => " WITH GRANT OPTION",
+            false => "",
+        };
+        let grants = user.rights.grants().into_iter();
+        lines.extend(grants.map(|grant| format!("GRANT {grant} TO {to}{}", option(&grant))));
+    }
+    for role in defaults(Some(account)) {
+        lines.push(format!("SET DEFAULT ROLE {} FOR {}", quoted(&role), named(account)));
+    }
+    lines
+}
+
+impl Book<'_> {
+    fn role(&self, name: &str) -> Option<User> {
+        self.user(name).filter(|user| user.admission.is_role)
+    }
+
+    /// The account of a name, or the session's own.
+    fn account_or_own(&self, name: Option<&str>) -> Result<User, SqlError> {
+        // A role may have roles too.
+        self.user(name.unwrap_or(self.own)).ok_or_else(SqlError::no_such_account)
+    }
+
+    /// Those that are there already.
+    pub(super) fn create_roles(
+        &mut self,
+        roles: &[String],
+        admin: Option<&str>,
+        there: WhereThere,
+    ) -> Result<Vec<String>, SqlError> {
+        let mut failed = Vec::new();
+        for name in roles {
+            match (self.user(name), there) {
+                (Some(_), WhereThere::Kept) => {
+                    let text = format!("Can't create role '{name}'; it already exists");
+                    self.notes.push((THERE_ALREADY + ROLES_AFTER_USERS, text));
+                    continue;
+                }
+                (Some(found), WhereThere::Replaced) if found.admission.is_role => {}
+                (Some(_), _) => {
+                    failed.push(name.clone());
+                    continue;
+                }
+                (None, _) => {}
+            }
+            let mut role = new_user(name);
+            role.admission.is_role = true;
+            self.set(name, Some(role));
+            let mut admin = self.account_or_own(admin)?;
+            let membership = Membership { may_grant: true, is_default: false };
+            admin.rights.roles.insert(name.clone(), membership);
+            self.set(&admin.name.clone(), Some(admin));
+        }
+        Ok(failed)
+    }
+
+    /// Those that are not there. Who had one has it no more.
+    pub(super) fn drop_roles(&mut self, roles: &[String], if_exists: bool) -> Vec<String> {
+        let mut failed = Vec::new();
+        for name in roles {
+            if self.role(name).is_none() {
+                match if_exists {
+                    true => {
+                        let text = format!("Can't drop role '{name}'; it doesn't exist");
+                        self.notes.push((NOT_THERE + ROLES_AFTER_USERS, text));
+                    }
+                    false => failed.push(name.clone()),
+                }
+                continue;
+            }
+            self.set(name, None);
+            let all: Vec<String> = self.catalog.users.keys().cloned().collect();
+            for holder in all {
+                if let Some(mut user) = self.user(&holder)
+                    && user.rights.roles.remove(name).is_some()
+                {
+                    self.set(&holder, Some(user));
+                }
+            }
+        }
+        failed
+    }
+
+    pub(super) fn grant_roles(
+        &mut self,
+        roles: &[String],
+        to: &[Option<String>],
+        may_grant: bool,
+    ) -> Result<(), SqlError> {
+        for role in roles {
+            self.role(role).ok_or_else(|| SqlError::invalid_role(role))?;
+            for account in to {
+                let mut user = self.account_or_own(account.as_deref())?;
+                if self.reaches(role, &user.name) {
+                    return Err(SqlError::role_of_itself(role, &user.name));
+                }
+                user.rights.roles.entry(role.clone()).or_default().may_grant |= may_grant;
+                self.set(&user.name.clone(), Some(user));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a role is another one, or has it by others.
+    fn reaches(&self, role: &str, other: &str) -> bool {
+        let (mut seen, mut next) = (Vec::new(), vec![role.to_owned()]);
+        while let Some(name) = next.pop() {
+            if name == other {
+                return true;
+            }
+            if !seen.contains(&name) {
+                next.extend(
+                    self.role(&name).into_iter().flat_map(|role| role.rights.roles.into_keys()),
+                );
+                seen.push(name);
+            }
+        }
+        false
+    }
+
+    pub(super) fn revoke_roles(
+        &mut self,
+        roles: &[String],
+        from: &[Option<String>],
+        option_alone: bool,
+    ) -> Result<(), SqlError> {
+        for role in roles {
+            self.role(role).ok_or_else(|| SqlError::invalid_role(role))?;
+            for account in from {
+                let mut user = self.account_or_own(account.as_deref())?;
+                let Some(membership) = user.rights.roles.get_mut(role) else {
+                    return Err(SqlError::role_not_granted(role, &user.name));
+                };
+                membership.may_grant = false;
+                if !option_alone {
+                    user.rights.roles.remove(role);
+                }
+                self.set(&user.name.clone(), Some(user));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_default_roles(
+        &mut self,
+        choice: &RoleChoice,
+        accounts: &[Option<String>],
+    ) -> Result<(), SqlError> {
+        for account in accounts {
+            let mut user = self.account_or_own(account.as_deref())?;
+            if let RoleChoice::Named(names) = choice
+                && let Some(stranger) =
+                    names.iter().find(|name| !user.rights.roles.contains_key(*name))
+            {
+                return Err(SqlError::invalid_role(stranger));
+            }
+            for (name, role) in &mut user.rights.roles {
+                role.is_default = match choice {
+                    RoleChoice::None => false,
+                    RoleChoice::All { except } => !except.contains(name),
+                    RoleChoice::Default => role.is_default,
+                    RoleChoice::Named(names) => names.contains(name),
+                };
+            }
+            self.set(&user.name.clone(), Some(user));
+        }
+        Ok(())
+    }
+}
+
+/// What a note about a role has for a number, beside that about a user.
+const ROLES_AFTER_USERS: u16 = 2;

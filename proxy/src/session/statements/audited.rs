@@ -1,0 +1,128 @@
+//! Changes of definitions, accounts and rights leave two lines in the cluster's audit log: that they were asked for,
+//! and what became of them. What cannot be noted is not done.
+
+use crate::{
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
+use shardline_model::{
+    access::{AuditNote, AuditPhase},
+    change::Change,
+};
+use shardline_router::digest::Digest;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// What is kept of a text.
+const TEXT_BYTES_MAX: usize = 2_048;
+
+/// What of the cluster a statement changes.
+#[derive(Clone, Copy)]
+pub(super) enum Concern {
+    Schema,
+    /// A table with rows of a query.
+    FilledTable,
+    Accounts,
+    Routines,
+    Triggers,
+}
+
+impl Concern {
+    /// The name of the operation in the log.
+    fn name(self) -> &'static str {
+        match self {
+            Concern::Schema | Concern::FilledTable => "changeSchema",
+            Concern::Accounts => "changeAccounts",
+            Concern::Routines => "changeRoutines",
+            Concern::Triggers => "changeTriggers",
+        }
+    }
+
+    /// Whether its texts may have passwords or what is in rows.
+    fn has_secrets(self) -> bool {
+        matches!(self, Concern::FilledTable | Concern::Accounts)
+    }
+}
+
+fn cut(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}
+
+/// An error's text without what it quotes: that may be a value of a row.
+fn without_values(message: &str) -> String {
+    match (message.find('\''), message.rfind('\'')) {
+        (Some(first), Some(last)) if first < last => {
+            format!("{}'?'{}", &message[..first], &message[last + 1..])
+        }
+        _ => message.to_owned(),
+    }
+}
+
+fn since_1970() -> std::time::Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+impl Session {
+    /// Makes a change between its two lines.
+    pub(super) async fn audited(
+        &mut self,
+        concern: Concern,
+        sql: &[u8],
+        change: impl AsyncFnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let asked = self.note_asked(concern, sql).await?;
+        let done = change(self).await;
+        self.note_ended(asked, &done).await;
+        done
+    }
+
+    /// Secrets are noted as marks in their place.
+    async fn note_asked(&self, concern: Concern, sql: &[u8]) -> Result<AuditNote, SqlError> {
+        let detail = match concern.has_secrets() {
+            false => cut(&String::from_utf8_lossy(sql)),
+            true => {
+                let mut digest = Digest::new();
+                let read = digest.scan(sql, self.exec.mode);
+                read.map_or_else(
+                    |_| String::new(),
+                    |()| cut(&String::from_utf8_lossy(&digest.text)),
+                )
+            }
+        };
+        let now = since_1970();
+        let note = AuditNote {
+            unix_s: now.as_secs(),
+            user: self.user.clone(),
+            via: "sql".to_owned(),
+            source: self.host.clone(),
+            operation: concern.name().to_owned(),
+            target: self.exec.state.database().unwrap_or_default().to_owned(),
+            request: format!("{}-{}", self.exec.registration.id, now.as_micros()),
+            phase: AuditPhase::Asked,
+            before: None,
+            after: None,
+            detail,
+        };
+        let noted = self.exec.shared.meta.propose(Change::NoteAudit(note.clone())).await;
+        noted
+            .map(|_| note)
+            .map_err(|error| SqlError::metadata_unavailable("the audit log", &error.to_string()))
+    }
+
+    /// Notes what became of it.
+    async fn note_ended(&self, asked: AuditNote, done: &Result<(), Failure>) {
+        let (phase, detail) = match done {
+            Ok(()) => (AuditPhase::Done, String::new()),
+            Err(Failure::Sql(error)) => {
+                let text = without_values(&String::from_utf8_lossy(&error.message));
+                (AuditPhase::Refused, cut(&format!("{}: {text}", error.number)))
+            }
+            Err(Failure::Answered) => (AuditPhase::Refused, String::new()),
+            Err(Failure::Client(_)) => (AuditPhase::Refused, "the client is gone".to_owned()),
+        };
+        let note = AuditNote { unix_s: since_1970().as_secs(), phase, detail, ..asked };
+        if let Err(error) = self.exec.shared.meta.propose(Change::NoteAudit(note)).await {
+            // The line before says that it was asked for.
+            tracing::error!(%error, "what became of a change is not in the audit log");
+        }
+    }
+}

@@ -1,0 +1,407 @@
+//! Global indexes: a table of the cluster's own is made on every shard, and from then on what changes the indexed table's
+//! rows changes the index in the same transaction. Rows that were there before are brought while both are in use.
+
+use super::{
+    change::{self, Wanted, object},
+    prepare, rehearsal, unique,
+};
+use crate::{
+    cluster::{
+        schema::{Definition, full_name, quoted},
+        schema_change::of_state,
+    },
+    error::{SqlError, failure::Failure},
+    session::{Session, statements::trigger},
+};
+use shardline_backend::state::{Names, SessionState};
+use shardline_model::{
+    catalog::{Catalog, Column, Table, UniqueKey},
+    change::{Change, ChangeError},
+    declared::{ShardingFunction, TableDefinition, TableSharding},
+    global_index::{GlobalIndex, can_be_indexed, kept_columns},
+    id::{Incarnation, TableId},
+    predicate,
+    schema::{NewSchemaChange, SchemaFill, SchemaTold},
+};
+use shardline_router::plan::{Ddl, DdlKind, TableName};
+use std::time::Instant;
+
+/// Rows that are brought at once, and locked meanwhile.
+const PAGE: usize = 500;
+/// Names of the tables that hold indexes begin so.
+pub(crate) const PREFIX: &str = "_shardline_index_";
+/// A table that the catalog numbers later.
+const UNKNOWN: TableId = TableId(0);
+/// The table that the same schema change makes.
+const LAST_MADE: TableId = TableId(0);
+
+/// The table that is to hold an index, and what the catalog becomes with it.
+struct IndexTable {
+    name: TableName,
+    sql: String,
+    create: Change,
+    add: Change,
+}
+
+impl Session {
+    /// Finds out what an index of a table will be. The catalog is one to try it on.
+    async fn index_table(
+        &mut self,
+        trial: &mut Catalog,
+        table: &Table,
+        index: GlobalIndex,
+    ) -> Result<IndexTable, Failure> {
+        let names = (1..).map(|number| format!("{PREFIX}{number}"));
+        let mut names = names.filter(|name| trial.table(&table.database, name).is_none());
+        let name = TableName {
+            database: table.database.clone(),
+            table: names.next().ok_or_else(|| SqlError::internal("no name is free"))?,
+        };
+        let sql = create_sql(&name, table, &index)?;
+        let shard = prepare::first_shard(trial)?;
+        let (definition, _, _) =
+            rehearsal::rehearse_create(&mut self.exec, shard, &name, sql.as_bytes()).await?;
+        let create = create_change(&name, definition, &index);
+        let invalid = |error: ChangeError| SqlError::invalid_sharding(error.to_string());
+        trial.apply(&create).map_err(invalid)?;
+        let made = trial.table(&name.database, &name.table).cloned();
+        let made = made.ok_or_else(|| SqlError::internal("the index has no table"))?;
+        let placement = made.group(trial).map(|group| group.placement.clone());
+        let placement = placement.ok_or_else(|| SqlError::internal("the index has no place"))?;
+        let add = Change::AddGlobalIndex {
+            database: name.database.clone(),
+            name: name.table.clone(),
+            of: table.id,
+            index: index.clone(),
+            placement,
+        };
+        trial.apply(&add).map_err(invalid)?;
+        Ok(IndexTable { name, sql, create, add })
+    }
+
+    /// Lets a new table have global indexes: the tables that hold them come first, and belong to it once it is there.
+    pub(super) async fn index_new_table(
+        &mut self,
+        wanted: &mut Wanted,
+        trial: &mut Catalog,
+        table: &Table,
+        keys: &[UniqueKey],
+    ) -> Result<(), Failure> {
+        for key in keys {
+            let index = described(table, key)?;
+            let IndexTable { name, sql, create, mut add } =
+                self.index_table(trial, table, index).await?;
+            if let Change::AddGlobalIndex { of, .. } = &mut add {
+                *of = LAST_MADE;
+            }
+            let mut first = prepare::of_table(&name, None, sql.as_bytes());
+            first.back = Some(format!("DROP TABLE IF EXISTS {}", full_name(&name)));
+            first.changes = vec![create];
+            wanted.objects.insert(object(&name));
+            wanted.changes.push(add);
+            wanted.first.push((name, first));
+        }
+        Ok(())
+    }
+
+    /// Makes an index over all shards of a table that is there: from now on its rows are in it, then those that were there
+    /// come. Each shard gets an index by which it finds the rows, unless it has it. Values that are there twice end it
+    /// where it is unique.
+    pub(super) async fn add_global_index(
+        &mut self,
+        table: &TableName,
+        (key, unique): (&UniqueKey, bool),
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        loop {
+            let catalog = self.exec.catalog();
+            let check = catalog.check_table_rests(&table.database, &table.table);
+            check.map_err(|error| SqlError::table_moves(error.to_string()))?;
+            let wanted = self.new_global_index(&catalog, table, (key, unique)).await?;
+            drop(catalog);
+            if change::apply(&mut self.exec, wanted, deadline).await? {
+                break;
+            }
+        }
+        let added = match self.fill_global_index(table, &key.name, deadline).await {
+            Ok(()) => self.add_plain_index(table, key, deadline).await,
+            Err(failure) => Err(failure),
+        };
+        if added.is_err() {
+            loop {
+                let wanted = dropped(&self.exec.catalog(), table, &key.name)?;
+                if change::apply(&mut self.exec, wanted, deadline).await? {
+                    break;
+                }
+            }
+        }
+        added
+    }
+
+    async fn fill_global_index(
+        &mut self,
+        table: &TableName,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        loop {
+            let wanted = filled(&self.exec.catalog(), table, name)?;
+            if change::apply(&mut self.exec, wanted, deadline).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The index by which each shard finds its own rows.
+    async fn add_plain_index(
+        &mut self,
+        table: &TableName,
+        key: &UniqueKey,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let shard = prepare::first_shard(&self.exec.catalog())?;
+        if unique::has_plain(&rehearsal::definition_text(&mut self.exec, shard, table).await?, key)
+        {
+            return Ok(());
+        }
+        let sql = format!("ALTER TABLE {} ADD {}", full_name(table), unique::line(key));
+        let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
+        self.change_schema(&Ddl { kind, sql: sql.into_bytes() }, deadline).await
+    }
+
+    async fn new_global_index(
+        &mut self,
+        catalog: &Catalog,
+        name: &TableName,
+        (key, unique): (&UniqueKey, bool),
+    ) -> Result<Wanted, Failure> {
+        let table = catalog.table(&name.database, &name.table).cloned();
+        let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
+        let shard = prepare::first_shard(catalog)?;
+        let copies = "what changes its rows is done on copies then, which have none";
+        trigger::check_none(&self.exec.shared, shard, &[name], copies).await?;
+        check_cascades(
+            &table.name,
+            &rehearsal::definition_text(&mut self.exec, shard, name).await?,
+        )?;
+        let index = GlobalIndex { unique, filling: true, ..described(&table, key)? };
+        let one = self.index_table(&mut catalog.clone(), &table, index).await?;
+        let mut wanted = prepare::of_table(name, Some(table.id), one.sql.as_bytes());
+        wanted.objects.insert(object(&one.name));
+        wanted.back = Some(format!("DROP TABLE IF EXISTS {}", full_name(&one.name)));
+        wanted.changes = vec![one.create, one.add];
+        Ok(wanted)
+    }
+}
+
+/// What is said of a statement that names a table which holds an index.
+pub(super) fn is_one(name: &str, instead: &str) -> SqlError {
+    SqlError::not_supported(format!("'{name}' is a global index"), instead)
+}
+
+/// Refuses foreign keys by which servers change rows: the index would not change with them.
+pub(super) fn check_cascades(table: &str, definition: &str) -> Result<(), SqlError> {
+    match unique::cascades(definition) {
+        false => Ok(()),
+        true => Err(SqlError::not_supported(
+            format!(
+                "a foreign key of '{table}' lets servers change its rows, and values that are unique over all \
+                 shards would not change with them"
+            ),
+            "leave CASCADE and SET NULL out, or put the shard key into the unique key",
+        )),
+    }
+}
+
+/// Drops one.
+pub(super) fn dropped(
+    catalog: &Catalog,
+    table: &TableName,
+    name: &str,
+) -> Result<Wanted, SqlError> {
+    let found = catalog.table(&table.database, &table.table);
+    let found = found.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    let index = catalog.global_index(found, name).cloned();
+    let own = index.as_ref().and_then(|index| catalog.table_by_id(index.table));
+    let (Some(index), Some(own)) = (index, own) else {
+        return Err(SqlError::internal("the global index is gone"));
+    };
+    let own_name = TableName { database: own.database.clone(), table: own.name.clone() };
+    let sql = format!("DROP TABLE {}", full_name(&own_name));
+    let mut wanted = prepare::of_table(table, Some(found.id), sql.as_bytes());
+    wanted.objects.insert(object(&own_name));
+    wanted.tables.insert(own.id);
+    wanted.told = SchemaTold::Again(vec![super::NO_TABLE_TO_DROP]);
+    wanted.changes = vec![
+        Change::DropGlobalIndex { table: index.table },
+        Change::DropTable { database: own_name.database, name: own_name.table },
+    ];
+    Ok(wanted)
+}
+
+/// The schema change that drops one which nobody fills.
+pub(crate) fn abandoned(
+    catalog: &Catalog,
+    index: &GlobalIndex,
+    owner: Incarnation,
+) -> Option<NewSchemaChange> {
+    let table = catalog.table_by_id(index.of)?;
+    let name = TableName { database: table.database.clone(), table: table.name.clone() };
+    let state = SessionState::new(Names::utf8mb4(), None);
+    Some(dropped(catalog, &name, &index.name).ok()?.asked_by(owner, of_state(&state)))
+}
+
+fn described(table: &Table, key: &UniqueKey) -> Result<GlobalIndex, SqlError> {
+    let refuse = |reason: String, hint: &str| Err(SqlError::not_supported(reason, hint));
+    let Some(kept) = kept_columns(table) else {
+        return refuse(
+            format!(
+                "'{}' has no primary key, by which the rows of '{}' would be found over all shards",
+                table.name, key.name
+            ),
+            "give the table a primary key",
+        );
+    };
+    let mut columns = Vec::new();
+    for name in &key.columns {
+        let Some(column) = table.column(name) else {
+            return Err(SqlError::no_such_key_column(name));
+        };
+        columns.push(column.name.clone());
+    }
+    for name in columns.iter().chain(&kept) {
+        if !table.column(name).is_some_and(can_be_indexed) {
+            return refuse(
+                format!(
+                    "column '{name}' is not of a type whose values can be unique over all shards"
+                ),
+                "integers, decimals, text, binary text, dates and times can",
+            );
+        }
+    }
+    Ok(GlobalIndex {
+        table: UNKNOWN,
+        of: table.id,
+        name: key.name.clone(),
+        unique: true,
+        columns,
+        kept,
+        filling: false,
+    })
+}
+
+fn create_sql(own: &TableName, table: &Table, index: &GlobalIndex) -> Result<String, SqlError> {
+    let mut parts = Vec::new();
+    for (source, name) in index.pairs() {
+        let column = table.column(source);
+        let column = column.ok_or_else(|| SqlError::no_such_key_column(source))?;
+        let collation = column.collation.as_ref();
+        let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+        parts.push(format!("{} {}{collation} NOT NULL", quoted(&name), column.column_type));
+    }
+    let key: Vec<String> = index.primary_key().iter().map(|name| quoted(name)).collect();
+    parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
+    Ok(format!("CREATE TABLE {} ({}) ENGINE=InnoDB", full_name(own), parts.join(", ")))
+}
+
+fn create_change(own: &TableName, definition: Definition, index: &GlobalIndex) -> Change {
+    let Definition { columns, unique_keys, auto_increment } = definition;
+    let keys = index.pairs().take(index.columns.len()).map(|(_, name)| name);
+    let sharding = TableSharding::Sharded {
+        columns: keys.collect(),
+        function: ShardingFunction::Hash,
+        colocate: None,
+    };
+    let table = TableDefinition {
+        database: own.database.clone(),
+        name: own.table.clone(),
+        columns,
+        unique_keys,
+        auto_increment,
+        view: None,
+        definer: None,
+    };
+    Change::CreateTable { table, sharding }
+}
+
+/// Brings the rows that were there before an index, while statements on the table go on.
+fn filled(catalog: &Catalog, name: &TableName, index: &str) -> Result<Wanted, SqlError> {
+    let table = catalog.table(&name.database, &name.table);
+    let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
+    let index = catalog.global_index(table, index);
+    let own = index.and_then(|index| catalog.table_by_id(index.table));
+    let (Some(index), Some(own)) = (index, own) else {
+        return Err(SqlError::internal("the global index is gone"));
+    };
+    let own_name = TableName { database: own.database.clone(), table: own.name.clone() };
+    let nothing = format!("DO 0 /* rows of {} for its index {} */", name.table, index.name);
+    let mut wanted = prepare::of_table(name, Some(table.id), nothing.as_bytes());
+    wanted.objects.insert(object(&own_name));
+    wanted.tables.insert(own.id);
+    wanted.online = true;
+    wanted.told = SchemaTold::Again(Vec::new());
+    wanted.back = Some("DO 0".to_owned());
+    wanted.fill = Some(fill(catalog, (table, own), index, &own_name)?);
+    wanted.changes = vec![Change::FillGlobalIndex { table: index.table }];
+    Ok(wanted)
+}
+
+fn fill(
+    catalog: &Catalog,
+    (table, own): (&Table, &Table),
+    index: &GlobalIndex,
+    name: &TableName,
+) -> Result<SchemaFill, SqlError> {
+    let types = own.key_types().map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+    let group = own.group(catalog).ok_or_else(|| SqlError::internal("the index has no place"))?;
+    let columns: Vec<String> = index.columns.iter().map(|name| quoted(name)).collect();
+    let owner = predicate::owner_sql(&group.placement, &types, &columns);
+    let literal = |name: &String| table.column(name).map(literal_sql);
+    let literals = |names: &mut dyn Iterator<Item = &String>| -> String {
+        names.filter_map(literal).collect::<Vec<_>>().join(",',',")
+    };
+    let is_it = index
+        .pairs()
+        .filter_map(|(name, there)| Some(format!("'{}=',{}", quoted(&there), literal(name)?)));
+    let primary: Vec<String> =
+        table.unique_keys.first().map(|key| key.columns.clone()).unwrap_or_default();
+    let order: Vec<String> = primary.iter().map(|name| quoted(name)).collect();
+    let order = order.join(",");
+    let present: Vec<String> = columns.iter().map(|name| format!("{name} IS NOT NULL")).collect();
+    let source = TableName { database: table.database.clone(), table: table.name.clone() };
+    let rows = format!(
+        "SELECT {owner},CONCAT('(',{},')'),CONCAT('(',{},')'),CONCAT('(',{},')') FROM {} \
+         WHERE {} AND ({{after}}) ORDER BY {order} LIMIT {PAGE} LOCK IN SHARE MODE",
+        literals(&mut index.columns.iter().chain(&index.kept)),
+        literals(&mut primary.iter()),
+        is_it.collect::<Vec<_>>().join(",' AND ',"),
+        full_name(&source),
+        present.join(" AND "),
+    );
+    let names: Vec<String> = index.pairs().map(|(_, name)| quoted(&name)).collect();
+    let group = table.group(catalog);
+    Ok(SchemaFill {
+        from: group.map(|group| group.placement.shards().into_iter().collect()).unwrap_or_default(),
+        rows,
+        order: format!("({order})"),
+        insert: format!("INSERT INTO {} ({}) VALUES ", full_name(name), names.join(",")),
+        delete: format!("DELETE FROM {} WHERE ", full_name(name)),
+        key: index.name.clone(),
+    })
+}
+
+/// What writes a value as SQL, in SQL.
+fn literal_sql(column: &Column) -> String {
+    let name = quoted(&column.name);
+    let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
+    match kind.unwrap_or_default() {
+        "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {
+            format!("'x''',HEX({name}),''''")
+        }
+        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
+            format!("'_utf8mb4 x''',HEX(CONVERT({name} USING utf8mb4)),''''")
+        }
+        "date" | "datetime" | "time" => format!("'''',{name},''''"),
+        _ => name,
+    }
+}

@@ -1,0 +1,417 @@
+//! Schema changes: what a statement means is found out here, tried without rows, and written into the
+//! catalog. The shards make it as a job of the cluster (`crate::schema_change`). Modules in reading order.
+
+mod prepare;
+
+mod view;
+
+pub(crate) mod global;
+pub(super) mod unique;
+
+mod foreign;
+mod inherited;
+mod inverse;
+mod rehearsal;
+mod values;
+
+mod change;
+mod existing;
+pub(crate) mod outside;
+pub(super) mod repair;
+mod reshard;
+pub(crate) mod sharding;
+
+use super::audited::Concern;
+use crate::{
+    cluster::schema::{self, Definition, full_name, quoted, texts},
+    error::{SqlError, failure::Failure, number},
+    execute::{
+        Executor, Position,
+        diagnostics::Level,
+        settings::{is_hidden_database, is_system_database},
+        statement::Statement,
+    },
+    session::Session,
+};
+use prepare::first_shard;
+use shardline_backend::BackendStatement;
+use shardline_model::{
+    catalog::{Catalog, UniqueKey},
+    change::Change,
+    declared::TableSharding,
+    id::ShardId,
+};
+use shardline_router::{
+    plan::{Ddl, DdlKind, Filling, ShardingClause, TableName},
+    rule,
+};
+use shardline_wire::{OkPacket, Status};
+use std::time::Instant;
+
+impl Session {
+    /// Runs a schema change and answers.
+    pub(crate) async fn ddl(
+        &mut self,
+        ddl: &Ddl,
+        sql: &[u8],
+        position: Position,
+    ) -> Result<(), Failure> {
+        self.exec.commit_implicitly().await?;
+        if let Some(changed) = self.change_temporary(&ddl.kind, &ddl.sql).await? {
+            self.exec.values.row_count = changed.affected_rows as i64;
+            let (status, warnings) = (self.exec.status(position), self.exec.diagnostics.count());
+            self.exec.client.queue_ok(&OkPacket { status, warnings, ..changed });
+            return Ok(());
+        }
+        self.admit_schema_change(&ddl.kind).await?;
+        let is_temporary =
+            |tables: &[TableName]| tables.iter().all(|one| self.exec.temporary.has(one));
+        if matches!(&ddl.kind, DdlKind::DropTables { tables, .. } if is_temporary(tables)) {
+            return self.define(ddl, sql, position).await;
+        }
+        let concern = match ddl.kind {
+            DdlKind::CreateTableAs { .. } => Concern::FilledTable,
+            _ => Concern::Schema,
+        };
+        self.audited(concern, sql, async |own| own.define(ddl, sql, position).await).await
+    }
+
+    async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
+        let deadline = change::schema_deadline(&self.exec);
+        let mut affected_rows = 0;
+        match &ddl.kind {
+            DdlKind::Reshard { table, sharding, background, commented } => {
+                let background = *background;
+                self.reshard(reshard::Wanted { table, sharding, background }).await?;
+                if *commented {
+                    let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
+                    let comment = Ddl { kind, sql: ddl.sql.clone() };
+                    self.change_schema(&comment, deadline).await?;
+                }
+            }
+            DdlKind::CreateTableAs { table, if_not_exists, filling, query, .. } => {
+                let (if_not_exists, filling) = (*if_not_exists, *filling);
+                let query = sql.get(query.clone()).unwrap_or_default();
+                let filled = Filled { ddl, table, if_not_exists, filling, query };
+                return Box::pin(self.create_filled(filled, deadline, position)).await;
+            }
+            DdlKind::DropTables { tables, if_exists } => {
+                let tables = self.drop_temporary(tables).await?;
+                self.drop_tables(&tables, *if_exists, deadline).await?;
+            }
+            DdlKind::DropViews { views, if_exists } => {
+                self.drop_views(views, *if_exists, deadline).await?;
+            }
+            DdlKind::DropDatabase { name, .. } => {
+                let catalog = self.exec.catalog();
+                let tables =
+                    catalog.databases.get(name).into_iter().flat_map(|one| one.tables.values());
+                affected_rows =
+                    tables.filter(|table| !catalog.is_global_index(table.id)).count() as u64;
+                drop(catalog);
+                self.change_schema(ddl, deadline).await?;
+                if self.exec.state.database() == Some(name)
+                    && !self.exec.catalog().databases.contains_key(name)
+                {
+                    self.exec.state.set_database(None);
+                    self.exec.registration.set_database(None);
+                }
+                self.forget_sequences();
+            }
+            DdlKind::CreateTable { table, or_replace: true, like, .. } => {
+                if like.as_ref() == Some(table) {
+                    let text = format!("Not unique table/alias: '{}'", table.table);
+                    return Err(SqlError::from_server(1066, *b"42000", text.into_bytes()).into());
+                }
+                self.make_way(ddl, table, deadline).await?;
+                self.change_schema(ddl, deadline).await?;
+            }
+            DdlKind::CreateDatabase { name, .. } => {
+                // MySQL counts a database that exists already, too.
+                affected_rows = u64::from(
+                    !self.exec.mode.is_mariadb()
+                        || !self.exec.catalog().databases.contains_key(name),
+                );
+                self.change_schema(ddl, deadline).await?;
+                for problem in existing::register(&self.exec.shared, name).await {
+                    self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
+                }
+            }
+            DdlKind::AlterDatabase { .. }
+            | DdlKind::CreateTable { .. }
+            | DdlKind::AlterTable { .. }
+            | DdlKind::TruncateTable { .. }
+            | DdlKind::CreateView { .. }
+            | DdlKind::DropGlobalIndex { .. }
+            | DdlKind::RenameTables { .. } => self.change_schema(ddl, deadline).await?,
+            DdlKind::CreateGlobalIndex { table, name, columns, unique } => {
+                check_database(&table.database)?;
+                let key = UniqueKey { name: name.clone(), columns: columns.clone() };
+                self.add_global_index(table, (&key, *unique), deadline).await?;
+            }
+        }
+        self.exec.values.row_count = affected_rows as i64;
+        let (warnings, session) =
+            (self.exec.diagnostics.count(), std::mem::take(&mut self.exec.tracked));
+        let mut ok = OkPacket::with_status(self.exec.status(position));
+        if matches!(ddl.kind, DdlKind::DropDatabase { .. }) {
+            ok.status = ok.status.with(Status::DB_DROPPED);
+        }
+        self.exec.client.queue_ok(&OkPacket { affected_rows, warnings, session, ..ok });
+        Ok(())
+    }
+
+    /// Drops the table that another one is to replace, as soon as nothing is wrong with the new one.
+    async fn make_way(
+        &mut self,
+        ddl: &Ddl,
+        table: &TableName,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let mut without = Catalog::clone(&self.exec.catalog());
+        let (database, name) = (table.database.clone(), table.table.clone());
+        let Some(found) = without.table(&database, &name) else { return Ok(()) };
+        if found.is_view() {
+            return Err(SqlError::is_a_view(&database, &name).into());
+        }
+        let dropped = without.apply(&Change::DropTable { database, name });
+        dropped.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+        self.prepared(&without, ddl).await?;
+        self.drop_tables(std::slice::from_ref(table), true, deadline).await
+    }
+
+    /// IF [NOT] EXISTS makes a note of what is an error otherwise.
+    pub(super) fn exists_already(
+        &mut self,
+        tolerated: bool,
+        error: SqlError,
+    ) -> Result<(), Failure> {
+        if !tolerated {
+            return Err(error.into());
+        }
+        // The shards may have said so already.
+        if self.exec.diagnostics.count() == 0 {
+            self.exec.tell_note(error.number, error.message);
+        }
+        Ok(())
+    }
+
+    /// What DROP TABLE says of tables that are not there.
+    pub(super) fn unknown_tables<'t>(
+        &mut self,
+        missing: impl Iterator<Item = &'t TableName>,
+        tolerated: bool,
+    ) -> Result<(), Failure> {
+        let names: Vec<_> =
+            missing.map(|name| format!("{}.{}", name.database, name.table)).collect();
+        self.exists_already(tolerated, SqlError::unknown_table(&names.join(",")))
+    }
+
+    fn forget_sequences(&self) {
+        let catalog = self.exec.catalog();
+        self.exec.shared.sequences.retain(|table| catalog.table_by_id(table).is_some());
+    }
+
+    /// Makes and fills the table, and answers. When it cannot be filled it is dropped again.
+    pub(super) async fn create_filled(
+        &mut self,
+        filled: Filled<'_>,
+        deadline: Instant,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let Filled { ddl, table, if_not_exists, filling, query } = filled;
+        check_database(&table.database)?;
+        let catalog = self.exec.catalog();
+        if catalog.table(&table.database, &table.table).is_some() {
+            self.exists_already(if_not_exists, SqlError::table_exists(&table.table))?;
+            self.exec.values.row_count = 0;
+            return self.answer_ok_at(position);
+        }
+        let own = self.exec.state.names().clone();
+        self.exec.state.set_names(own.in_utf8());
+        let prepared = self.prepare_on_shard(query, &catalog).await;
+        self.exec.state.set_names(own);
+        let names = names(&*prepared?)?;
+        let shard = match self.exec.temporary.home_of(query) {
+            Some(home) => home,
+            None => first_shard(&catalog)?,
+        };
+        drop(catalog);
+        let create =
+            rehearsal::rehearse_query(&mut self.exec, shard, table, &ddl.sql, query).await?;
+        let DdlKind::CreateTableAs { sharding, .. } = &ddl.kind else {
+            return Err(SqlError::internal("a schema change of another kind").into());
+        };
+        let kind = DdlKind::CreateTable {
+            table: table.clone(),
+            if_not_exists: false,
+            or_replace: false,
+            sharding: sharding.clone(),
+            like: None,
+        };
+        self.change_schema(&Ddl { kind, sql: create.into_bytes() }, deadline).await?;
+        let insert = insert(filling, table, &names, query);
+        let statement = Statement::text(&insert, position);
+        let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;
+        if inserted.is_err() {
+            // Without autocommit a transaction is open that uses the table.
+            self.exec.commit_implicitly().await?;
+            self.drop_tables(std::slice::from_ref(table), true, deadline).await?;
+        }
+        inserted
+    }
+}
+
+async fn read_definition(
+    exec: &mut Executor,
+    shard: ShardId,
+    table: &TableName,
+) -> Result<Definition, Failure> {
+    let TableName { database, table: name } = table;
+    let columns = exec.ask_shard(shard, &schema::columns_sql(database, name)).await?;
+    let keys = exec.ask_shard(shard, &schema::unique_keys_sql(database, name)).await?;
+    schema::definition(texts(columns), texts(keys))
+        .ok_or_else(|| SqlError::no_such_table(database, name).into())
+}
+
+/// Running statements on shards.
+
+/// Errors of the servers for something that is not there to be dropped.
+const NO_DATABASE_TO_DROP: u16 = 1008;
+const NO_TABLE_TO_DROP: u16 = 1051;
+
+/// A table to be made.
+#[derive(Clone, Copy)]
+struct NewTable<'a> {
+    table: &'a TableName,
+    sharding: Option<&'a ShardingClause>,
+    like: Option<&'a TableName>,
+}
+
+impl NewTable<'_> {
+    /// The clause decides; then the table it is like; then a rule; then it is single.
+    fn sharding(
+        &self,
+        definition: &Definition,
+        catalog: &Catalog,
+    ) -> Result<TableSharding, SqlError> {
+        if let Some(clause) = self.sharding {
+            return sharding::declared(clause, definition, catalog);
+        }
+        let like = self.like.and_then(|like| catalog.table(&like.database, &like.table));
+        if let Some(other) = like {
+            return Ok(sharding::declared_like(other, catalog));
+        }
+        let Some(rule) = catalog.rule_for(&self.table.database, &self.table.table) else {
+            return Ok(TableSharding::Single { shard: None });
+        };
+        let clause = rule::parse(&rule.clause).map_err(|refusal| SqlError::refused(&refusal))?;
+        let clause = sharding::in_database(clause, &self.table.database);
+        sharding::declared(&clause, definition, catalog)
+    }
+}
+
+/// Refuses a change of tables whose rows are on their way, before any shard makes it.
+fn check_rests(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
+    let check = |table: &TableName| catalog.check_table_rests(&table.database, &table.table);
+    let rests = match kind {
+        DdlKind::CreateDatabase { .. } | DdlKind::AlterDatabase { .. } => Ok(()),
+        DdlKind::DropDatabase { name, .. } => {
+            let mut tables = catalog.databases.get(name).into_iter().flat_map(|d| d.tables.keys());
+            tables.try_for_each(|table| catalog.check_table_rests(name, table))
+        }
+        // A table that is colocated with one that moves is refused by the catalog.
+        DdlKind::CreateTable { .. } | DdlKind::CreateTableAs { .. } => Ok(()),
+        // Views have no rows.
+        DdlKind::CreateView { .. } | DdlKind::DropViews { .. } => Ok(()),
+        DdlKind::AlterTable { table, .. }
+        | DdlKind::TruncateTable { table }
+        | DdlKind::CreateGlobalIndex { table, .. }
+        | DdlKind::DropGlobalIndex { table, .. }
+        | DdlKind::Reshard { table, .. } => check(table),
+        DdlKind::DropTables { tables, .. } => tables.iter().try_for_each(check),
+        DdlKind::RenameTables { pairs } => pairs.iter().try_for_each(|(old, _)| check(old)),
+    };
+    rests.map_err(|error| SqlError::table_moves(error.to_string()))
+}
+
+pub(super) fn check_database(name: &str) -> Result<(), SqlError> {
+    if name.is_empty() {
+        return Err(SqlError::no_database());
+    }
+    let is_ours = name.eq_ignore_ascii_case("shardline");
+    if is_ours || is_system_database(name) || is_hidden_database(name) {
+        return Err(SqlError::protected_database(name));
+    }
+    Ok(())
+}
+
+fn rename(old: &TableName, new: &TableName) -> Change {
+    Change::RenameTable {
+        database: old.database.clone(),
+        name: old.table.clone(),
+        to_database: new.database.clone(),
+        to_name: new.table.clone(),
+    }
+}
+
+/// The change that an ALTER makes.
+fn replacement(table: &TableName, definition: Definition) -> Change {
+    let Definition { columns, unique_keys, auto_increment } = definition;
+    Change::ReplaceTable {
+        database: table.database.clone(),
+        name: table.table.clone(),
+        columns,
+        unique_keys,
+        auto_increment,
+    }
+}
+
+/// The statement in its parts.
+pub(super) struct Filled<'a> {
+    pub(crate) ddl: &'a Ddl,
+    pub(crate) table: &'a TableName,
+    pub(super) if_not_exists: bool,
+    pub(super) filling: Filling,
+    /// Its text, in the client's character set.
+    pub(crate) query: &'a [u8],
+}
+
+/// The names of a query's columns, quoted.
+pub(crate) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError> {
+    let names = prepared.columns.iter().map(|column| {
+        let name = String::from_utf8(column.name.to_vec());
+        name.map(|name| quoted(&name))
+    });
+    names.collect::<Result<_, _>>().map_err(|_| {
+        SqlError::not_supported("a column's name is not in UTF-8", "SET NAMES utf8mb4 first")
+    })
+}
+
+/// Appends the query to the head of a CREATE TABLE, so that the table gets its columns and none of its rows.
+pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
+    let with = query.get(..4).is_some_and(|word| word.eq_ignore_ascii_case(b"with"));
+    let (before, behind): (&[u8], &[u8]) = match with {
+        true => (b" AS SELECT * FROM (", b") AS `query` LIMIT 0"),
+        false => (b" AS (", b") LIMIT 0"),
+    };
+    head.extend_from_slice(before);
+    head.extend_from_slice(query);
+    head.extend_from_slice(behind);
+}
+
+/// The statement that brings the query's rows to the table.
+pub(crate) fn insert(
+    filling: Filling,
+    table: &TableName,
+    names: &[String],
+    query: &[u8],
+) -> Vec<u8> {
+    let verb = match filling {
+        Filling::Insert => "INSERT",
+        Filling::Ignore => "INSERT IGNORE",
+        Filling::Replace => "REPLACE",
+    };
+    let head = format!("{verb} INTO {} ({}) ", full_name(table), names.join(", "));
+    [head.as_bytes(), query].concat()
+}

@@ -1,0 +1,175 @@
+//! Schema changes that operators ask for, without a client's session: a new database, and a table that is
+//! spread anew in the background. What is done is the same as for a statement.
+
+use super::{
+    change::Wanted,
+    existing,
+    reshard::{self, begun, check, create_job},
+    sharding,
+};
+use crate::{
+    cluster::{
+        context::Shared,
+        schema::{Definition, quoted},
+        schema_change::{self, of_state},
+    },
+    error::SqlError,
+    session::statements::trigger,
+};
+use shardline_backend::state::{Names, SessionState};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{catalog::Catalog, change::Change, declared::TableSharding, id::JobId};
+use shardline_router::{
+    plan::{ShardingClause, TableName},
+    rule,
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// How long others may be in the way, and how long it may take.
+const WAIT_MAX: Duration = Duration::from_secs(50);
+/// Between two looks at what is in the way.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+/// Creates a database on all shards, and registers the tables that a shard has in it already.
+pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
+    super::check_database(name)?;
+    let wanted =
+        existing::database(shared, name, format!("CREATE DATABASE {}", quoted(name)).as_bytes())
+            .await;
+    let state = SessionState::new(Names::utf8mb4(), None);
+    make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
+    for problem in existing::register(shared, name).await {
+        tracing::warn!(database = name, problem, "a table is not registered");
+    }
+    Ok(())
+}
+
+/// Makes a schema change, unless `is_done` says that another one has had its effect.
+pub(super) async fn make(
+    shared: &Arc<Shared>,
+    state: &SessionState,
+    wanted: Wanted,
+    is_done: impl Fn(&Catalog) -> bool,
+) -> Result<(), SqlError> {
+    let deadline = Instant::now() + WAIT_MAX;
+    let lease = shared.lease.load_full().filter(|lease| lease.valid());
+    let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
+    let new = Box::new(wanted.asked_by(me, of_state(state)));
+    while !is_done(&shared.meta.catalog()) {
+        let proposing = shared.schema_changes.proposing();
+        let begun = shared.meta.propose(Change::BeginSchemaChange(new.clone())).await;
+        let proposing = begun.is_ok().then_some(proposing);
+        match begun {
+            Ok(applied) => {
+                let id = applied.first_move;
+                let id =
+                    id.ok_or_else(|| SqlError::internal("a schema change without a number"))?;
+                let asked = schema_change::begin(shared, id, me, deadline);
+                drop(proposing);
+                let ended = asked.ended.await;
+                let gone = |_| SqlError::held_up("the end of this proxy; SHOW JOBS says more");
+                return ended.map_err(gone)?.map(|_| ());
+            }
+            Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+                if Instant::now() >= deadline {
+                    return Err(SqlError::held_up("another schema change (SHOW JOBS)"));
+                }
+                tokio::time::sleep(LOOK_PAUSE).await;
+            }
+            Err(ProposeError::Rejected(why)) => {
+                return Err(SqlError::invalid_sharding(why.to_string()));
+            }
+            Err(error) => {
+                let operation = "the schema change";
+                return Err(SqlError::metadata_unavailable(operation, &error.to_string()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Begins the job that spreads a table anew, as `ALTER TABLE .. ASYNC` does.
+pub(crate) async fn spread_anew(
+    shared: &Shared,
+    table: &TableName,
+    clause: &str,
+) -> Result<JobId, SqlError> {
+    let clause = rule::parse(clause).map_err(|refusal| SqlError::refused(&refusal))?;
+    let clause = sharding::in_database(clause, &table.database);
+    let deadline = Instant::now() + WAIT_MAX;
+    let first = shared.meta.catalog().shards.keys().next().copied();
+    let first = first.ok_or_else(SqlError::no_shards)?;
+    trigger::check_none(shared, first, &[table], trigger::NOT_SPREAD).await?;
+    loop {
+        let at_rest = shared.schema_changes.at_rest.read().await;
+        let catalog = shared.meta.catalog();
+        if catalog.barrier.is_none() {
+            let attempt = || prepared(&catalog, table, &clause);
+            let (create, declared) =
+                crate::cluster::collations::with_weights(shared, attempt).await?;
+            // Its job waits for everybody who holds an older catalog.
+            drop(catalog);
+            if let TableSharding::Sharded { columns, .. } = &declared {
+                let shown = shared
+                    .distributed
+                    .control
+                    .query(
+                        first,
+                        &format!("SHOW CREATE TABLE {}", crate::cluster::schema::full_name(table)),
+                    )
+                    .await;
+                let shown = shown.map_err(|error| {
+                    SqlError::shard_unreachable(&first.to_string(), &error.to_string())
+                })?;
+                crate::cluster::schema::texts(shown)
+                    .iter()
+                    .flatten()
+                    .flatten()
+                    .try_for_each(|text| super::values::check_key(columns, text))?;
+            }
+            return begun(&shared.meta, create, declared).await;
+        }
+        drop((at_rest, catalog));
+        if Instant::now() >= deadline {
+            return Err(SqlError::held_up("a commit barrier that does not end"));
+        }
+        tokio::time::sleep(LOOK_PAUSE).await;
+    }
+}
+
+/// Whether a table could be spread anew so.
+///
+/// # Errors
+/// Why it cannot.
+pub(crate) fn check_spread(
+    catalog: &Catalog,
+    table: &TableName,
+    clause: &ShardingClause,
+) -> Result<(), SqlError> {
+    prepared(catalog, table, clause).map(|_| ())
+}
+
+fn prepared(
+    catalog: &Catalog,
+    table: &TableName,
+    clause: &ShardingClause,
+) -> Result<(Change, TableSharding), SqlError> {
+    let TableName { database, table: name } = table;
+    super::check_database(database)?;
+    let rests = catalog.check_table_rests(database, name);
+    rests.map_err(|error| SqlError::table_moves(error.to_string()))?;
+    let found = catalog.table(database, name);
+    let found = found.ok_or_else(|| SqlError::no_such_table(database, name))?;
+    let definition = Definition {
+        columns: found.columns.clone(),
+        unique_keys: found.unique_keys.clone(),
+        auto_increment: found.auto_increment,
+    };
+    let declared = sharding::declared(clause, &definition, catalog)?;
+    let create = create_job(found, reshard::Wanted { table, sharding: clause, background: true });
+    check(catalog, &create, &declared)?;
+    Ok((create, declared))
+}

@@ -1,0 +1,146 @@
+//! Unique keys of sharded tables that do not hold the shard key. The servers have each as a plain index, by which rows
+//! are found; a global index keeps the values apart. Pure: definitions as SHOW CREATE TABLE writes them.
+
+use crate::cluster::schema::{Definition, quoted};
+use shardline_model::catalog::UniqueKey;
+
+/// What lets a server change rows that no statement names.
+const CASCADES: [&str; 6] = [
+    " ON DELETE CASCADE",
+    " ON DELETE SET NULL",
+    " ON DELETE SET DEFAULT",
+    " ON UPDATE CASCADE",
+    " ON UPDATE SET NULL",
+    " ON UPDATE SET DEFAULT",
+];
+
+/// Takes them out of a definition. The primary key stays, and so does what the cluster's sequence keeps unique.
+pub(super) fn taken_out(definition: &mut Definition, shard_key: &[&str]) -> Vec<UniqueKey> {
+    let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
+    let numbered = definition.auto_increment.map(|at| definition.columns[at].name.clone());
+    let is_whole = |key: &UniqueKey| {
+        let has = |name: &&str| key.columns.iter().any(|column| same(column, name));
+        let is_sequence = matches!(key.columns.as_slice(), [one] if numbered.as_ref().is_some_and(|name| same(name, one)));
+        key.name == "PRIMARY" || is_sequence || shard_key.iter().all(has)
+    };
+    let (whole, others) =
+        std::mem::take(&mut definition.unique_keys).into_iter().partition(is_whole);
+    definition.unique_keys = whole;
+    others
+}
+
+/// How a definition writes the index of a key.
+pub(super) fn line(key: &UniqueKey) -> String {
+    let columns: Vec<String> = key.columns.iter().map(|name| quoted(name)).collect();
+    format!("KEY {} ({})", quoted(&key.name), columns.join(","))
+}
+
+/// Where a line of a definition begins with this text and says nothing else of the key's columns.
+fn place(definition: &str, line: &str) -> Option<usize> {
+    let line = format!("\n  {line}");
+    let at = definition.find(&line)?;
+    let rest = &definition[at + line.len()..];
+    rest.starts_with([',', '\n', ' ']).then_some(at + 3)
+}
+
+/// Whether the servers have the plain index.
+pub(super) fn has_plain(definition: &str, key: &UniqueKey) -> bool {
+    place(definition, &line(key)).is_some()
+}
+
+/// A definition with plain indexes in the place of these keys; the key that is no list of whole columns instead.
+pub(super) fn plain(definition: &str, keys: &[UniqueKey]) -> Result<String, String> {
+    let mut text = definition.to_owned();
+    for key in keys {
+        let unique = format!("UNIQUE {}", line(key));
+        let at = place(&text, &unique).ok_or_else(|| key.name.clone())?;
+        text.replace_range(at..at + "UNIQUE ".len(), "");
+    }
+    Ok(text)
+}
+
+/// Whether an ALTER adds these keys and does nothing else.
+pub(super) fn adds_alone(before: &str, after: &str, keys: &[UniqueKey]) -> bool {
+    let mut text = after.to_owned();
+    for key in keys {
+        let line = format!("UNIQUE {}", line(key));
+        let Some(at) = place(&text, &line) else { return false };
+        // From the end of the line before, with its comma.
+        let end = at + text[at..].find('\n').unwrap_or_default();
+        let is_last = !text[..end].ends_with(',');
+        let start = at - "\n  ".len();
+        text.replace_range(start - usize::from(is_last)..end, "");
+    }
+    text == before
+}
+
+/// Whether an index has only got another name.
+pub(super) fn has_renamed(before: &str, after: &str, key: &UniqueKey) -> bool {
+    let columns = line(key).split_once(" (").map(|(_, columns)| format!("` ({columns}"));
+    let Some(columns) = columns else { return false };
+    let new = after.lines().filter(|line| !before.contains(*line));
+    new.filter(|line| line.trim_start().starts_with("KEY ")).any(|line| line.contains(&columns))
+}
+
+/// A definition as clients know it: with the keys that are unique over all shards.
+pub(crate) fn shown(definition: &str, keys: &[UniqueKey]) -> String {
+    let mut text = definition.to_owned();
+    // ANSI_QUOTES
+    let is_ansi = definition.starts_with("CREATE TABLE \"");
+    for key in keys {
+        let line = if is_ansi { line(key).replace('`', "\"") } else { line(key) };
+        match (place(&text, &line), text.find("\n)")) {
+            (Some(at), _) => text.insert_str(at, "UNIQUE "),
+            (None, Some(end)) => text.insert_str(end, &format!(",\n  UNIQUE {line}")),
+            (None, None) => {}
+        }
+    }
+    text
+}
+
+/// Whether foreign keys of a table let servers change its rows.
+pub(super) fn cascades(definition: &str) -> bool {
+    let mut lines = definition.lines().filter(|line| line.contains(" FOREIGN KEY ("));
+    lines.any(|line| CASCADES.iter().any(|rule| line.contains(rule)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const UNIQUE: &str = "(\n  `id` int(11) NOT NULL,\n  `mail` varchar(9) DEFAULT NULL,\n  PRIMARY KEY (`id`),\n  \
+                          UNIQUE KEY `m` (`mail`),\n  KEY `i` (`mail`,`id`)\n) ENGINE=InnoDB";
+
+    fn key(name: &str, columns: &[&str]) -> UniqueKey {
+        let columns = columns.iter().map(|name| (*name).to_owned()).collect();
+        UniqueKey { name: name.to_owned(), columns }
+    }
+
+    #[test]
+    fn servers_have_a_plain_index_and_clients_see_a_unique_one() {
+        let keys = [key("m", &["mail"])];
+        let plain = plain(UNIQUE, &keys).unwrap();
+        assert!(plain.contains("),\n  KEY `m` (`mail`),\n"), "{plain}");
+        assert!(has_plain(&plain, &keys[0]) && !has_plain(UNIQUE, &keys[0]));
+        assert_eq!(shown(&plain, &keys), UNIQUE);
+        let without = plain.replace("  KEY `m` (`mail`),\n", "");
+        let end = ",\n  UNIQUE KEY `m` (`mail`)\n) ENGINE=InnoDB";
+        assert!(shown(&without, &keys).ends_with(end));
+    }
+
+    #[test]
+    fn a_key_of_a_part_of_a_column_is_another_one() {
+        let prefix = UNIQUE.replace("(`mail`),", "(`mail`(3)),");
+        assert_eq!(plain(&prefix, &[key("m", &["mail"])]), Err("m".to_owned()));
+        assert_eq!(plain(UNIQUE, &[key("i", &["mail"])]), Err("i".to_owned()));
+    }
+
+    #[test]
+    fn only_foreign_keys_that_change_rows_are_in_the_way() {
+        let with = |rule: &str| {
+            format!("(\n  CONSTRAINT `f` FOREIGN KEY (`a`) REFERENCES `p` (`id`){rule}\n)")
+        };
+        assert!(!cascades(&with("")) && !cascades(&with(" ON DELETE NO ACTION")));
+        assert!(cascades(&with(" ON DELETE CASCADE")) && cascades(&with(" ON UPDATE SET NULL")));
+    }
+}

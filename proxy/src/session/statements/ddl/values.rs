@@ -1,0 +1,95 @@
+//! Values that servers give columns by themselves, where each shard would give others or a row would change its place.
+
+use crate::{
+    cluster::schema::{Definition, full_name, quoted},
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+    session::statements::maintain,
+};
+use shardline_model::{
+    catalog::{Table, TableKind},
+    key::KeyType,
+};
+use shardline_router::plan::TableName;
+
+/// What says something else on each server, as they write it in defaults.
+const UNSTEADY: &[&str] =
+    &["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate(", "@@"];
+
+/// Refuses a shard key that has ON UPDATE in `text`, the table's SHOW CREATE TABLE.
+pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
+    let changes = |name: &&str| {
+        let mut lines = text.lines().filter(|line| line.trim_start().starts_with(&quoted(name)));
+        lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
+    };
+    key.iter().map(AsRef::as_ref).find(changes).map_or(Ok(()), |name| Err(SqlError::not_supported(
+  format!("the shard key column '{name}' has ON UPDATE: a row would stay where its old value belongs"),
+  "leave ON UPDATE out",
+ )))
+}
+
+/// Refuses a definition under which a row's shard key would be another one than it was.
+pub(super) fn check_key_stays(table: &Table, after: &Definition) -> Result<(), SqlError> {
+    for &place in table.sharding().iter().flat_map(|sharding| &sharding.key_columns) {
+        let old = &table.columns[place];
+        let new = after.columns.iter().position(|new| new.name.eq_ignore_ascii_case(&old.name));
+        let Some(new) = new else { continue };
+        // What is no shard key at all is refused by the catalog.
+        let types = KeyType::of_column(old).ok().zip(KeyType::of_column(&after.columns[new]).ok());
+        // A 0 would get a number.
+        let is_numbered = after.auto_increment == Some(new) && table.auto_increment != Some(place);
+        if is_numbered || types.is_some_and(|(old, new)| !old.fits_into(&new)) {
+            return Err(SqlError::not_supported(
+                format!(
+                    "values of the shard key column '{}' may change, and their rows would stay where they are",
+                    old.name
+                ),
+                "give it a wider type of its kind, or create a new table and copy the rows",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a new column that each shard would fill in its own way for the rows that are there.
+pub(super) async fn check_new_columns(
+    exec: &mut Executor,
+    table: &Table,
+    after: &Definition,
+) -> Result<(), Failure> {
+    let is_unsteady = |default: &Option<String>| {
+        default.as_ref().is_some_and(|text| {
+            !text.starts_with('\'') && UNSTEADY.iter().any(|call| text.contains(call))
+        })
+    };
+    let mut new =
+        after.columns.iter().enumerate().filter(|(_, column)| table.column(&column.name).is_none());
+    // It may be an old one by another name.
+    let is_renamed = |place: usize| {
+        after.columns.len() == table.columns.len()
+            && (table.auto_increment == Some(place) || is_unsteady(&table.columns[place].default))
+    };
+    let differing = new.find(|(place, column)| {
+        !is_renamed(*place)
+            && match table.kind {
+                TableKind::Sharded(_) => after.auto_increment == Some(*place),
+                TableKind::Broadcast => is_unsteady(&column.default),
+                TableKind::Single { .. } => false,
+            }
+    });
+    let Some((_, column)) = differing else { return Ok(()) };
+    let name =
+        full_name(&TableName { database: table.database.clone(), table: table.name.clone() });
+    for (shard, _) in maintain::asked_shards(exec) {
+        if !exec.ask_shard(shard, &format!("SELECT 1 FROM {name} LIMIT 1")).await?.rows.is_empty() {
+            let why =
+                format!("each shard would give its rows values of '{}' by itself", column.name);
+            return Err(SqlError::not_supported(
+                why,
+                "add a plain column, fill it by UPDATE, then MODIFY it",
+            )
+            .into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,180 @@
+//! Views. Every shard has the same one, for what is asked of a single shard; statements over several shards are
+//! planned with the SELECT that the catalog keeps (`shardline_router::expand`).
+
+use super::{
+    change::{self, Wanted, object},
+    check_database,
+    prepare::{self, Prepared},
+    rehearsal,
+};
+use crate::{
+    cluster::schema::{Definition, full_name},
+    error::{SqlError, failure::Failure, number},
+    session::Session,
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    change::Change,
+    declared::{TableDefinition, TableSharding},
+    definer::Definer,
+    schema::SchemaTold,
+    version::ClusterVersion,
+};
+use shardline_router::{
+    definer::Clauses,
+    expand,
+    plan::{TableName, WhereThere},
+};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
+
+impl Session {
+    pub(super) async fn created_view(
+        &mut self,
+        catalog: &Catalog,
+        view: &TableName,
+        there: WhereThere,
+        materialized: bool,
+        (body, sql): (&str, &[u8]),
+    ) -> Result<Prepared, Failure> {
+        check_database(&view.database)?;
+        if !catalog.databases.contains_key(&view.database) {
+            return Err(SqlError::unknown_database(&view.database).into());
+        }
+        let before = catalog.table(&view.database, &view.table).cloned();
+        match (&before, there) {
+            (Some(_), WhereThere::Refused | WhereThere::Kept) => {
+                let kept = there == WhereThere::Kept;
+                self.exists_already(kept, SqlError::table_exists(&view.table))?;
+                return Ok(Prepared::Answered);
+            }
+            (Some(table), WhereThere::Replaced | WhereThere::Needed) if !table.is_view() => {
+                return Err(SqlError::wrong_object(&view.database, &view.table, "VIEW").into());
+            }
+            (None, WhereThere::Needed) => {
+                return Err(SqlError::no_such_table(&view.database, &view.table).into());
+            }
+            (Some(_), WhereThere::Replaced | WhereThere::Needed)
+            | (None, WhereThere::Refused | WhereThere::Kept | WhereThere::Replaced) => {}
+        }
+        let shard = prepare::first_shard(catalog)?;
+        let (definition, shown) =
+            rehearsal::rehearse_view(&mut self.exec, shard, view, body).await?;
+        let select = expand::of_create(&shown).ok_or_else(|| {
+            SqlError::not_supported(
+                "the view holds text in a character set that other sessions do not read alike",
+                "write such text in utf8mb4",
+            )
+        })?;
+        let mut clauses = Clauses::of(sql, self.exec.mode);
+        if let (WhereThere::Needed, Some(old)) =
+            (there, before.as_ref().and_then(|old| old.definer.clone()))
+        {
+            // ALTER VIEW keeps what it does not name.
+            clauses.account.get_or_insert(old.account);
+            clauses.security.get_or_insert(old.security);
+        }
+        let definer = self.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
+        let change = created(view, definition, select.clone(), definer);
+        let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
+        changes.push(change);
+        let mut trial = catalog.clone();
+        for change in &changes {
+            let applied = trial.apply(change);
+            applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+        }
+        let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
+            Some(select) => create_sql(view, false, select),
+            None => drop_sql(view),
+        };
+        let wanted = Wanted {
+            back: Some(back),
+            told: SchemaTold::Again(Vec::new()),
+            changes,
+            ..of_view(view, create_sql(view, materialized, &select))
+        };
+        Ok(Prepared::Change(Box::new(wanted)))
+    }
+
+    /// Drops views, one after the other; those that are missing are told at the end.
+    pub(super) async fn drop_views(
+        &mut self,
+        views: &[TableName],
+        if_exists: bool,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let mut missing = Vec::new();
+        for view in views {
+            check_database(&view.database)?;
+            loop {
+                let catalog = self.exec.catalog();
+                let found: Option<Arc<Table>> = catalog.table(&view.database, &view.table).cloned();
+                drop(catalog);
+                let Some(select) = found.as_deref().and_then(|table| table.view.as_deref()) else {
+                    missing.push(format!("{}.{}", view.database, view.table));
+                    break;
+                };
+                let wanted = Wanted {
+                    back: Some(create_sql(view, false, select)),
+                    told: SchemaTold::Again(Vec::new()),
+                    changes: vec![dropped(view)],
+                    ..of_view(view, drop_sql(view))
+                };
+                if change::apply(&mut self.exec, wanted, deadline).await? {
+                    break;
+                }
+            }
+        }
+        match (missing.is_empty(), if_exists) {
+            (true, _) => Ok(()),
+            (false, false) => Err(SqlError::unknown_view(&missing.join(",")).into()),
+            (false, true) => {
+                for name in missing {
+                    let text = SqlError::unknown_view(&name).message;
+                    self.exec.tell_note(number::UNKNOWN_VIEW, text);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// The statement that makes a view on a shard, whatever of its name is there. Who may read the view is the cluster's
+/// matter: its accounts on the servers come and go, so none may own it.
+fn create_sql(view: &TableName, materialized: bool, select: &str) -> String {
+    let algorithm = if materialized { "ALGORITHM = TEMPTABLE " } else { "" };
+    format!(
+        "CREATE OR REPLACE {algorithm}SQL SECURITY INVOKER VIEW {} AS {select}",
+        full_name(view)
+    )
+}
+
+fn drop_sql(view: &TableName) -> String {
+    format!("DROP VIEW IF EXISTS {}", full_name(view))
+}
+
+pub(super) fn created(
+    view: &TableName,
+    definition: Definition,
+    select: String,
+    definer: Option<Definer>,
+) -> Change {
+    let table = TableDefinition {
+        database: view.database.clone(),
+        name: view.table.clone(),
+        columns: definition.columns,
+        unique_keys: Vec::new(),
+        auto_increment: None,
+        view: Some(select),
+        definer,
+    };
+    Change::CreateTable { table, sharding: TableSharding::Broadcast }
+}
+
+fn dropped(view: &TableName) -> Change {
+    Change::DropTable { database: view.database.clone(), name: view.table.clone() }
+}
+
+/// No transaction has rows of it, so nobody has to wait.
+fn of_view(view: &TableName, sql: String) -> Wanted {
+    prepare::of_objects(BTreeSet::from([object(view)]), sql.as_bytes())
+}

@@ -1,0 +1,411 @@
+//! LOAD DATA LOCAL INFILE. The client sends its file. Some megabytes of it at a time are a statement: planned on
+//! the catalog of that moment, so that nothing else waits for the client, and run on every shard that has lines of it.
+//! All of them are one transaction: the client's, or one of their own.
+
+mod owners;
+
+use crate::{
+    cluster::registry::Kill,
+    error::{
+        SqlError,
+        failure::{ClientLost, Failure},
+    },
+    execute::{
+        answer::Protocol,
+        diagnostics::{Level, add_infos},
+        load::{Portion, Portions},
+        statement::Statement,
+        write::Steps,
+    },
+    session::{
+        Session,
+        pipeline::planned::{Noted, Planned, Unplanned},
+    },
+};
+use bytes::{BufMut, Bytes};
+use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_router::{
+    load::{LineId, LineOwner, Lines, Load, LoadRows, Unplaced},
+    plan::{Affected, Plan, Write},
+};
+use shardline_wire::{OkPacket, capability::Capabilities, response::LOCAL_INFILE};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+/// Bytes of the file that are loaded at a time.
+const PORTION_BYTES: usize = 4 << 20;
+/// Numbers that are taken from the table's sequence at a time; what is left at the end is not used.
+const IDS_AT_ONCE: u64 = 1_000;
+/// A client that sends nothing of its file for so long is given up.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// What a server says of no line.
+const NO_LINES: &[u8] = b"Records: 0  Deleted: 0  Skipped: 0  Warnings: 0";
+
+/// A file on its way to the shards.
+pub(crate) struct Loading<'a> {
+    statement: Statement<'a>,
+    /// How its lines become rows, where the shards cannot take them as they are.
+    rows: Option<&'a LoadRows>,
+    lines: Lines,
+    /// The client has sent all of it.
+    ended: bool,
+    /// Numbers of the table's sequence that are not used yet.
+    ids: Range<u64>,
+    first_id: Option<u64>,
+    /// The database's character set, once it was needed.
+    charset: Option<String>,
+    steps: Steps,
+    affected: u64,
+    info: Bytes,
+}
+
+/// Lines of one shard while they are gathered.
+#[derive(Default)]
+struct Gathered {
+    text: Vec<u8>,
+    numbers: Vec<u64>,
+}
+
+impl From<Gathered> for Portion {
+    fn from(gathered: Gathered) -> Self {
+        Portion { text: gathered.text.into(), numbers: gathered.numbers.into() }
+    }
+}
+
+impl Session {
+    /// Asks the client for its file and loads it.
+    pub(crate) async fn load(
+        &mut self,
+        load: &Load,
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
+        let rows = load.rows.as_ref();
+        if statement.protocol == Protocol::Binary {
+            return Err(SqlError::not_preparable().into());
+        }
+        let can = self.exec.client.capabilities.contains(Capabilities::LOCAL_FILES);
+        if !self.exec.shared.config.local_infile || !can {
+            return Err(SqlError::local_infile_off().into());
+        }
+        self.exec.client.connection.queue_with(|out| {
+            out.put_u8(LOCAL_INFILE);
+            out.put_slice(&load.file);
+        });
+        self.exec.client.flush(&self.exec.registration.kill).await?;
+        let own = !self.exec.transaction.is_transactional();
+        if own && rows.is_none() {
+            self.exec.transaction.begin_statement();
+        }
+        let mut loading = Loading {
+            statement,
+            rows,
+            lines: Lines::new(load.format.clone(), load.skipped),
+            ended: false,
+            ids: 0..0,
+            first_id: None,
+            charset: None,
+            steps: Steps::new(own),
+            affected: 0,
+            info: Bytes::from_static(NO_LINES),
+        };
+        let mut loaded = match rows {
+            Some(_) => self.load_as_rows(&mut loading, own).await,
+            None => self.load_lines(&mut loading).await,
+        };
+        self.exec.registration.set_state("");
+        if let Err(Failure::Client(lost)) = loaded {
+            return Err(lost.into());
+        }
+        if rows.is_some() {
+            // It has ended what it began.
+        } else if own {
+            loaded = self.exec.end_statement(loaded).await;
+        } else if loaded.is_err() {
+            self.exec.undo_steps(&loading.steps).await;
+        }
+        // It goes on to the end of its file, whatever has become of the statement.
+        while !loading.ended {
+            loading.ended = self.file_packet(false).await?.is_empty();
+        }
+        loaded?;
+        self.answer_load(loading);
+        Ok(())
+    }
+
+    async fn load_lines(&mut self, loading: &mut Loading<'_>) -> Result<(), Failure> {
+        let line_max = self.exec.shared.config.limits.packet_bytes_max;
+        let mut wanted = PORTION_BYTES;
+        loop {
+            while !loading.ended && loading.lines.waiting() < wanted {
+                let packet = self.file_packet(true).await?;
+                if packet.is_empty() {
+                    loading.ended = true;
+                    loading.lines.end();
+                } else {
+                    loading.lines.add(&packet);
+                }
+            }
+            match loading.rows {
+                Some(rows) => self.load_rows(loading, rows).await?,
+                None => self.load_portion(loading).await?,
+            }
+            if loading.ended {
+                return Ok(());
+            }
+            // The line at the end has not come whole.
+            let left = loading.lines.waiting();
+            if left > line_max {
+                return Err(SqlError::line_too_long(line_max).into());
+            }
+            wanted = PORTION_BYTES.max(left.saturating_mul(2));
+        }
+    }
+
+    /// The client's next packet; an empty one ends the file.
+    async fn file_packet(&mut self, stops: bool) -> Result<Bytes, Failure> {
+        let connection = &mut self.exec.client.connection;
+        if let Some(packet) = connection.try_read_packet().map_err(ClientLost::from)? {
+            return Ok(packet);
+        }
+        let kill = &self.exec.registration.kill;
+        let killed = async {
+            match stops {
+                true => kill.thrown().await,
+                false => {
+                    kill.connection_killed().await;
+                    Kill::Connection
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            packet = tokio::time::timeout(PATIENCE, connection.read_packet()) => match packet {
+                Ok(packet) => Ok(packet.map_err(ClientLost::from)?),
+                Err(_) => Err(ClientLost::Idle.into()),
+            },
+            killed = killed => Err(match killed {
+                Kill::Query => SqlError::interrupted().into(),
+                Kill::Connection => ClientLost::Killed.into(),
+            }),
+        }
+    }
+
+    /// Loads the lines that have come whole.
+    async fn load_portion(&mut self, loading: &mut Loading<'_>) -> Result<(), Failure> {
+        // Warnings of the lines before are kept.
+        let told = std::mem::take(&mut self.exec.diagnostics);
+        let planned = self.planned(&loading.statement, None);
+        let planned = self.planned_anew(planned, &loading.statement).await;
+        self.exec.diagnostics = told;
+        let Planned { catalog, plan } = planned?;
+        let Noted { plan, note, .. } = match plan {
+            Ok(noted) => noted,
+            Err(Unplanned::Refused(error)) => return Err(error.into()),
+            Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
+            Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
+                return Err(SqlError::internal("lines of a file were not planned").into());
+            }
+        };
+        let other = || SqlError::internal("a file became another statement");
+        let Plan::Write(mut write) = plan else { return Err(other().into()) };
+        let load = write.load.clone().ok_or_else(other)?;
+        let portions = self.divide(loading, &load, &write, &catalog).await?;
+        write.parts.retain(|part| portions.get(part.shard).is_some());
+        if write.parts.is_empty() {
+            return Ok(());
+        }
+        let noted = note.unwrap_or_default();
+        for part in &write.parts {
+            self.exec.written.note(part.shard, &noted)?;
+        }
+        let done = self.exec.write_step(&write, &portions, &mut loading.steps).await?;
+        let copies = write.affected == Affected::Copies;
+        let told = if copies { &done[..1] } else { &done[..] };
+        loading.affected += told.iter().map(|ok| ok.affected_rows).sum::<u64>();
+        let infos: Vec<Bytes> =
+            std::iter::once(&loading.info).chain(told.iter().map(|ok| &ok.info)).cloned().collect();
+        if let Some(total) = add_infos(&infos) {
+            loading.info = total.into();
+        }
+        Ok(())
+    }
+
+    /// The lines of each shard.
+    async fn divide(
+        &mut self,
+        loading: &mut Loading<'_>,
+        load: &Load,
+        write: &Write,
+        catalog: &Catalog,
+    ) -> Result<Portions, Failure> {
+        if loading.charset.is_none() && load.asks_for_charset() {
+            loading.charset = Some(self.file_charset().await?);
+        }
+        let charset = loading.charset.clone().unwrap_or_default();
+        // From the first line that a server must place, lines wait here to keep their order.
+        let mut waiting: Vec<(LineOwner, u64, Vec<u8>)> = Vec::new();
+        let mut apart: BTreeMap<Option<ShardId>, Gathered> = BTreeMap::new();
+        let mut high = None;
+        while let Some(line) = loading.lines.next_line() {
+            let placed = loop {
+                match load.place(&line, &mut loading.ids, &charset) {
+                    Ok(placed) => break placed,
+                    Err(Unplaced::NeedsId(table)) => {
+                        loading.ids = self.exec.shared.sequences.take(table, IDS_AT_ONCE).await?;
+                    }
+                    Err(Unplaced::Refused(refusal)) => {
+                        return Err(SqlError::refused(&refusal).into());
+                    }
+                }
+            };
+            match placed.id {
+                LineId::None => {}
+                LineId::Generated(id) => loading.first_id = loading.first_id.or(Some(id)),
+                LineId::Explicit(id) => high = high.max(Some(id)),
+            }
+            let shard = match placed.owner {
+                LineOwner::All => None,
+                LineOwner::Shard(shard) if waiting.is_empty() => Some(shard),
+                owner => {
+                    let mut text = Vec::new();
+                    load.write(&line, placed.id, &mut text);
+                    waiting.push((owner, line.number, text));
+                    continue;
+                }
+            };
+            let gathered = apart.entry(shard).or_default();
+            load.write(&line, placed.id, &mut gathered.text);
+            gathered.numbers.push(line.number);
+        }
+        let owners: Vec<&LineOwner> = waiting.iter().map(|(owner, ..)| owner).collect();
+        let shards = owners::line_owners(&mut self.exec, load, &owners, catalog).await?;
+        for (shard, (_, number, text)) in shards.into_iter().zip(waiting) {
+            let gathered = apart.entry(Some(shard)).or_default();
+            gathered.text.extend(text);
+            gathered.numbers.push(number);
+        }
+        if let (Some(high), Some(table)) = (high, load.sequence()) {
+            self.advance(table, high).await?;
+        }
+        let mut portions = Portions::default();
+        for (shard, gathered) in apart {
+            let portion = Portion::from(gathered);
+            match shard {
+                Some(shard) => portions.insert(shard, portion),
+                None => {
+                    write.parts.iter().for_each(|part| portions.insert(part.shard, portion.clone()))
+                }
+            }
+        }
+        let lines = loading.lines.taken();
+        self.exec.registration.set_state(format!("loading lines: {lines} so far"));
+        Ok(portions)
+    }
+
+    fn answer_load(&mut self, loading: Loading<'_>) {
+        self.exec.values.row_count = loading.affected as i64;
+        if let Some(id) = loading.first_id.filter(|_| loading.affected > 0) {
+            self.exec.values.last_insert_id = id;
+        }
+        let ok = OkPacket {
+            affected_rows: loading.affected,
+            status: self.exec.status(loading.statement.position),
+            warnings: self.exec.diagnostics.count(),
+            info: loading.info,
+            ..OkPacket::default()
+        };
+        self.exec.client.queue_ok(&ok);
+    }
+
+    /// Loads all lines, in the client's transaction or in one of their own.
+    pub(super) async fn load_as_rows(
+        &mut self,
+        loading: &mut Loading<'_>,
+        own: bool,
+    ) -> Result<(), Failure> {
+        let [begin, done, undo]: [&[u8]; 3] = match own {
+            true => [b"BEGIN", b"COMMIT", b"ROLLBACK"],
+            false => [
+                b"SAVEPOINT _shardline_load",
+                b"RELEASE SAVEPOINT _shardline_load",
+                b"ROLLBACK TO _shardline_load",
+            ],
+        };
+        self.unseen(begin).await?;
+        let loaded = Box::pin(self.load_lines(loading)).await;
+        let told = self.exec.diagnostics.clone();
+        let ended = match &loaded {
+            Ok(()) => self.unseen(done).await,
+            // What is over with the failure is no longer there to be undone.
+            Err(Failure::Sql(_)) if self.exec.transaction.is_open() => self.unseen(undo).await,
+            Err(_) => Ok(None),
+        };
+        self.exec.diagnostics = told;
+        loaded.and(ended.map(drop))
+    }
+
+    /// Loads the lines that have come whole.
+    pub(super) async fn load_rows(
+        &mut self,
+        loading: &mut Loading<'_>,
+        rows: &LoadRows,
+    ) -> Result<(), Failure> {
+        let charset = match &rows.charset {
+            Some(name) => name.clone(),
+            None => self.file_charset().await?,
+        };
+        loop {
+            let (mut sql, mut numbers, mut short) = (Vec::new(), Vec::new(), Vec::new());
+            while numbers.len() < ROWS_MAX && sql.len() < BYTES_MAX {
+                let Some(line) = loading.lines.next_line() else { break };
+                if !rows.write(&line, &charset, &mut sql) {
+                    short.push(line.number);
+                }
+                numbers.push(line.number);
+            }
+            if numbers.is_empty() {
+                return Ok(());
+            }
+            let mut told = std::mem::take(&mut self.exec.diagnostics);
+            let done = Box::pin(self.unseen(&sql)).await;
+            self.exec.diagnostics.renumber(0, &numbers);
+            told.append(&self.exec.diagnostics);
+            self.exec.diagnostics = told;
+            for number in short {
+                let text = format!("Row {number} doesn't contain data for all columns");
+                self.exec.diagnostics.push(Level::Warning, TOO_FEW, text);
+            }
+            let Some(ok) = done? else { continue };
+            let count = numbers.len() as u64;
+            let replaces = rows.replaces();
+            let met = match replaces {
+                true => ok.affected_rows.saturating_sub(count),
+                false => count.saturating_sub(ok.affected_rows),
+            };
+            let (deleted, skipped) = if replaces { (met, 0) } else { (0, met) };
+            let info = format!(
+                "Records: {count}  Deleted: {deleted}  Skipped: {skipped}  Warnings: {}",
+                ok.warnings
+            );
+            loading.affected += ok.affected_rows;
+            loading.first_id = loading.first_id.or(Some(ok.last_insert_id).filter(|id| *id > 0));
+            let total = add_infos(&[loading.info.clone(), Bytes::from(info)]);
+            loading.info = total.map_or(Bytes::from_static(NO_LINES), Bytes::from);
+            let lines = loading.lines.taken();
+            self.exec.registration.set_state(format!("loading lines: {lines} so far"));
+        }
+    }
+
+    /// The character set that servers take files to be in when nobody says it.
+    pub(super) async fn file_charset(&mut self) -> Result<String, Failure> {
+        let rows = self.ask_any(b"SELECT @@character_set_database").await?.rows;
+        let name = rows.into_iter().next().and_then(|row| row.into_iter().next().flatten());
+        Ok(name
+            .map_or_else(|| "utf8mb4".into(), |name| String::from_utf8_lossy(&name).into_owned()))
+    }
+}
+
+/// Rows of one statement at most, and its bytes, about.
+const ROWS_MAX: usize = 1_000;
+const BYTES_MAX: usize = 1 << 20;
+/// ER_WARN_TOO_FEW_RECORDS.
+const TOO_FEW: u16 = 1261;

@@ -1,0 +1,288 @@
+//! LOCK TABLES, FLUSH TABLES WITH READ LOCK and UNLOCK TABLES, and the statements of others that wait for
+//! them. The locks are in the catalog: every proxy plans by them, and a lock is there when all have acknowledged
+//! it, as with holds. Other than on a server, the holder may use tables that it has not locked.
+
+use crate::{
+    cluster::table_locks::{self, SeenLock},
+    error::{SqlError, failure::Failure},
+    session::{Session, pipeline::planned::Unplanned},
+};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    id::{Epoch, TableId},
+    table_lock::{LockHolder, LockMode, TableLock},
+};
+use shardline_router::{
+    plan::{DdlKind, LockedTable, TableName},
+    template::Template,
+};
+use smallvec::SmallVec;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+/// What the process list says of a statement that waits.
+const STATE: &str = "Waiting for table metadata lock";
+/// `lock_wait_timeout` of a session that has not set it.
+const WAIT_S: u64 = 86_400;
+/// Between two attempts to get a lock.
+const AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// What a session has locked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeldLock {
+    seen: SeenLock,
+    /// By FLUSH TABLES WITH READ LOCK.
+    everything: bool,
+}
+
+impl Session {
+    /// Locks these tables, or writes to anything, after giving up what is locked.
+    pub(super) async fn lock_tables(
+        &mut self,
+        tables: &[LockedTable],
+        everything: bool,
+        wait_s: Option<u64>,
+    ) -> Result<(), Failure> {
+        self.exec.commit_implicitly().await?;
+        self.settle_shards();
+        self.unlock_tables().await?;
+        let deadline = self.lock_deadline(wait_s);
+        let tables = self.tables_to_lock(tables)?;
+        let locked = self.lock_until(tables, everything, deadline).await;
+        if locked.is_err() {
+            // What was asked for must not stay.
+            self.unlock_tables().await?;
+        }
+        locked
+    }
+
+    async fn lock_until(
+        &mut self,
+        tables: BTreeMap<TableId, LockMode>,
+        everything: bool,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let shared = self.exec.shared.clone();
+        let holder = self.lock_holder()?;
+        loop {
+            let change = Change::LockTables { holder, tables: tables.clone(), everything };
+            match shared.meta.propose(change).await {
+                Ok(applied) => {
+                    let seen = (holder, applied.epoch);
+                    self.table_lock = Some(HeldLock { seen, everything });
+                    if self.exec.watched(table_locks::settled(&shared, applied.epoch)).await? {
+                        return Ok(());
+                    }
+                    self.unlock_tables().await?;
+                }
+                Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
+                    let others: SmallVec<[SeenLock; 4]> = shared
+                        .meta
+                        .catalog()
+                        .table_locks
+                        .iter()
+                        .map(|(holder, lock)| (*holder, lock.since))
+                        .collect();
+                    let again = deadline.min(Instant::now() + Duration::from_secs(2));
+                    self.exec.watched(table_locks::released(&shared, &others, again)).await?;
+                }
+                Err(error) => return Err(SqlError::tables_not_locked(&error.to_string()).into()),
+            }
+            if Instant::now() >= deadline {
+                return Err(SqlError::table_lock_timeout().into());
+            }
+            self.exec.watched(tokio::time::sleep(AGAIN_AFTER)).await?;
+        }
+    }
+
+    /// Gives up what is locked, if anything is.
+    pub(crate) async fn unlock_tables(&mut self) -> Result<(), Failure> {
+        let Some(HeldLock { seen: (holder, since), .. }) = self.table_lock.take() else {
+            return Ok(());
+        };
+        match self.exec.shared.meta.propose(Change::UnlockTables { holder, since }).await {
+            Ok(_) => Ok(()),
+            // Somebody has given it up for us.
+            Err(ProposeError::Rejected(_)) => Ok(()),
+            Err(error) => {
+                self.table_lock = Some(HeldLock { seen: (holder, since), everything: false });
+                Err(SqlError::tables_not_locked(&error.to_string()).into())
+            }
+        }
+    }
+
+    /// UNLOCK TABLES.
+    pub(super) async fn unlock_statement(&mut self) -> Result<(), Failure> {
+        if self.table_lock.is_some_and(|lock| !lock.everything) {
+            self.exec.commit_implicitly().await?;
+        }
+        self.unlock_tables().await
+    }
+
+    /// A transaction that begins gives up what LOCK TABLES has locked.
+    pub(super) async fn unlock_for_transaction(&mut self) -> Result<(), Failure> {
+        match self.table_lock {
+            Some(lock) if !lock.everything => self.unlock_tables().await,
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    fn lock_holder(&self) -> Result<LockHolder, SqlError> {
+        let lease = self.exec.shared.lease.load();
+        let lease = lease.as_ref().ok_or_else(SqlError::no_lease)?;
+        Ok(LockHolder { by: lease.incarnation(), session: self.exec.registration.id })
+    }
+
+    fn lock_deadline(&self, wait_s: Option<u64>) -> Instant {
+        let set = self.exec.state.variable("lock_wait_timeout");
+        let set = set.and_then(|literal| literal.as_str().parse().ok());
+        let seconds = wait_s.or(set).unwrap_or(WAIT_S).min(WAIT_S);
+        Instant::now() + Duration::from_secs(seconds)
+    }
+
+    fn tables_to_lock(
+        &self,
+        tables: &[LockedTable],
+    ) -> Result<BTreeMap<TableId, LockMode>, SqlError> {
+        let catalog = self.exec.catalog();
+        let mut found = BTreeMap::new();
+        for LockedTable { name, writes } in tables {
+            let TableName { database, table } = name;
+            let system = crate::execute::settings::is_system_database(database)
+                || self.exec.temporary.has(name);
+            let Some(known) = catalog.table(database, table) else {
+                match system {
+                    true => continue,
+                    false => return Err(SqlError::no_such_table(database, table)),
+                }
+            };
+            let mode = if *writes { LockMode::Write } else { LockMode::Read };
+            let strongest = found.entry(known.id).or_insert(mode);
+            *strongest = mode.max(*strongest);
+        }
+        Ok(found)
+    }
+
+    /// Whether a statement may run now, as far as locked tables are concerned.
+    pub(crate) fn check_table_locks(
+        &self,
+        template: &Template,
+        catalog: &Catalog,
+    ) -> Result<(), Unplanned> {
+        let traits = template.traits();
+        let writes = traits.writes || traits.locks;
+        let locked = template.locked_tables();
+        // A locking read needs a WRITE lock on every table; a write, on its targets.
+        let written = if traits.writes { template.locked_written_tables() } else { locked };
+        let waits = self.locks_in_the_way(locked, writes.then_some(written), catalog);
+        let waits = waits.map_err(Unplanned::Refused)?;
+        if waits.is_empty() { Ok(()) } else { Err(Unplanned::Locked(waits)) }
+    }
+
+    /// `written` is None for a plain read.
+    fn locks_in_the_way(
+        &self,
+        tables: &[TableId],
+        written: Option<&[TableId]>,
+        catalog: &Catalog,
+    ) -> Result<SmallVec<[SeenLock; 1]>, SqlError> {
+        let (mut waits, writes) = (SmallVec::new(), written.is_some());
+        let own = self.table_lock.map(|lock| lock.seen);
+        for (holder, lock) in &catalog.table_locks {
+            if own == Some((*holder, lock.since)) {
+                check_own(written, lock, catalog)?;
+            } else if lock.keeps_off(tables.iter().copied(), writes) && !self.was_before(lock) {
+                waits.push((*holder, lock.since));
+            }
+        }
+        Ok(waits)
+    }
+
+    /// Whether the lock waits for this session's transaction, which therefore goes on.
+    fn was_before(&self, lock: &TableLock) -> bool {
+        let older = |since: Epoch| self.entered.iter().any(|(_, epoch)| *epoch < since);
+        let excludes_readers = lock.tables.values().any(|mode| *mode == LockMode::Write);
+        older(lock.since) && (excludes_readers || self.exec.registration.is_writing())
+    }
+
+    /// Waits until none of these locks stands any more. The caller holds no catalog.
+    pub(crate) async fn wait_for_unlock(&mut self, locks: &[SeenLock]) -> Result<(), Failure> {
+        let shared = self.exec.shared.clone();
+        let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
+        let deadline = self.lock_deadline(None);
+        self.exec.registration.set_state(STATE);
+        let waited = self.exec.watched(table_locks::released(&shared, locks, deadline)).await;
+        self.exec.registration.set_state("");
+        self.exec.shared.check_lease(Instant::now())?;
+        match waited? {
+            true => Ok(()),
+            false => Err(SqlError::table_lock_timeout().into()),
+        }
+    }
+
+    /// A schema change waits for the locks of others on its tables.
+    pub(super) async fn admit_schema_change(&mut self, kind: &DdlKind) -> Result<(), Failure> {
+        loop {
+            let catalog = self.exec.catalog();
+            if catalog.table_locks.is_empty() {
+                return Ok(());
+            }
+            let tables = tables_of(kind, &catalog);
+            let waits = self.locks_in_the_way(&tables, Some(&tables), &catalog)?;
+            drop(catalog);
+            if waits.is_empty() {
+                return Ok(());
+            }
+            self.wait_for_unlock(&waits).await?;
+        }
+    }
+}
+
+/// The holder of a READ lock writes nothing there.
+fn check_own(
+    written: Option<&[TableId]>,
+    lock: &TableLock,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    let Some(tables) = written else { return Ok(()) };
+    if lock.everything {
+        return Err(SqlError::conflicting_read_lock());
+    }
+    let read = tables.iter().find(|table| lock.tables.get(table) == Some(&LockMode::Read));
+    let Some(read) = read else { return Ok(()) };
+    let name = catalog.tables().find(|table| table.id == *read).map(|table| table.name.as_str());
+    Err(SqlError::table_locked_for_read(name.unwrap_or_default()))
+}
+
+/// The tables that a schema change concerns.
+fn tables_of(kind: &DdlKind, catalog: &Catalog) -> Vec<TableId> {
+    let named = |names: &[&TableName]| {
+        let known = names.iter().filter_map(|name| catalog.table(&name.database, &name.table));
+        known.map(|table| table.id).collect()
+    };
+    match kind {
+        DdlKind::CreateDatabase { .. } | DdlKind::AlterDatabase { .. } => Vec::new(),
+        DdlKind::DropDatabase { name, .. } => {
+            let tables = catalog.tables().filter(|table| table.database == *name);
+            tables.map(|table| table.id).collect()
+        }
+        DdlKind::CreateTable { table, .. }
+        | DdlKind::AlterTable { table, .. }
+        | DdlKind::CreateTableAs { table, .. }
+        | DdlKind::TruncateTable { table }
+        | DdlKind::CreateGlobalIndex { table, .. }
+        | DdlKind::DropGlobalIndex { table, .. }
+        | DdlKind::Reshard { table, .. } => named(&[table]),
+        DdlKind::CreateView { view, .. } => named(&[view]),
+        DdlKind::DropTables { tables: all, .. } | DdlKind::DropViews { views: all, .. } => {
+            named(&all.iter().collect::<Vec<_>>())
+        }
+        DdlKind::RenameTables { pairs } => {
+            named(&pairs.iter().map(|(old, _)| old).collect::<Vec<_>>())
+        }
+    }
+}

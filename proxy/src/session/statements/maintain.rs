@@ -1,0 +1,154 @@
+//! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: each shard does it with the client's own text, and the answers
+//! become one.
+
+use super::{ddl::repair, table_status::counts};
+use crate::{
+    error::{SqlError, failure::Failure},
+    execute::{
+        Executor, Position,
+        answer::{Protocol, Table},
+    },
+};
+use shardline_backend::TextResult;
+use shardline_model::id::ShardId;
+use shardline_router::{lexer::Lexer, plan::TableName};
+use shardline_wire::column::ColumnDefinition;
+
+/// The columns of an answer, but for CHECKSUM.
+pub(super) const COLUMNS: [&str; 4] = ["Table", "Op", "Msg_type", "Msg_text"];
+/// Those of CHECKSUM.
+pub(super) const CHECKSUM_COLUMNS: [&str; 2] = ["Table", "Checksum"];
+
+type Row = Vec<Option<Vec<u8>>>;
+
+/// Every shard does it. What a shard says that the first one did not is shown with its name.
+pub(super) async fn maintain_tables(
+    exec: &mut Executor,
+    tables: &[TableName],
+    sql: &[u8],
+    protocol: Protocol,
+    position: Position,
+) -> Result<(), Failure> {
+    exec.commit_implicitly().await?;
+    if Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
+        let mut repaired = Table::of_text(&COLUMNS);
+        for name in tables {
+            if !exec.temporary.has(name) && Box::pin(repair::repair_collations(exec, name)).await? {
+                let table = format!("{}.{}", name.database, name.table);
+                let row =
+                    [&table, "repair", "status", "OK: the catalog has the table's collations"];
+                repaired.rows.push(row.map(|text| Some(text.as_bytes().to_vec())).into());
+            }
+        }
+        if repaired.rows.len() == tables.len() {
+            return exec.answer_table(&repaired, protocol, position);
+        }
+    }
+    let mut answers = Vec::new();
+    for (shard, name) in asked_shards(exec) {
+        answers.push((name, exec.ask_shard_bytes(shard, sql).await?));
+    }
+    let table = joined(answers);
+    exec.answer_table(&table, protocol, position)
+}
+
+/// A table's checksum is the sum of those of its rows, wherever they are.
+pub(super) async fn checksum_tables(
+    exec: &mut Executor,
+    tables: &[TableName],
+    sql: &[u8],
+    protocol: Protocol,
+    position: Position,
+) -> Result<(), Failure> {
+    let catalog = exec.catalog();
+    for table in tables {
+        let rests = catalog.check_table_rests(&table.database, &table.table);
+        rests.map_err(|error| SqlError::table_moves(error.to_string()))?;
+    }
+    let mut sums: Vec<(Row, Option<u64>)> = Vec::new();
+    let mut columns = Vec::new();
+    for (shard, _) in asked_shards(exec) {
+        let answer = exec.ask_shard_bytes(shard, sql).await?;
+        columns = answer.columns;
+        for (place, row) in answer.rows.into_iter().enumerate() {
+            let row: Row = row.into_iter().map(|one| one.map(|one| one.to_vec())).collect();
+            let counts = tables
+                .get(place)
+                .is_some_and(|name| counts(&catalog, &name.database, &name.table, shard));
+            let text = row.get(1).and_then(Option::as_deref);
+            let sum = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
+            let sum = sum.filter(|_| counts);
+            match sums.get_mut(place) {
+                None => sums.push((row, sum)),
+                Some((_, before)) => {
+                    // Servers count in 32 bits.
+                    let both = before.zip(sum).map(|(one, other)| (one + other) & 0xffff_ffff);
+                    *before = both.or(*before).or(sum);
+                }
+            }
+        }
+    }
+    let rows = sums.into_iter().map(|(mut row, sum)| {
+        if let Some(value) = row.get_mut(1) {
+            *value = sum.map(|sum| sum.to_string().into_bytes());
+        }
+        row
+    });
+    let table = Table { columns, rows: rows.collect() };
+    exec.answer_table(&table, protocol, position)
+}
+
+/// The shards that are asked anything, with their names.
+pub(super) fn asked_shards(exec: &Executor) -> Vec<(ShardId, String)> {
+    let catalog = exec.catalog();
+    let asked = catalog.shards.values().filter(|shard| !catalog.is_joining(shard.id));
+    asked.map(|shard| (shard.id, shard.name.clone())).collect()
+}
+
+fn joined(answers: Vec<(String, TextResult)>) -> Table {
+    let mut columns: Vec<ColumnDefinition> = Vec::new();
+    let mut rows: Vec<Row> = Vec::new();
+    let mut first = 0;
+    for (number, (shard, answer)) in answers.into_iter().enumerate() {
+        columns = answer.columns;
+        for row in answer.rows {
+            let mut row: Row = row.into_iter().map(|one| one.map(|one| one.to_vec())).collect();
+            if number == 0 {
+                rows.push(row);
+                first = rows.len();
+            } else if !rows[..first].contains(&row) {
+                if let Some(Some(text)) = row.last_mut() {
+                    text.splice(..0, format!("shard {shard}: ").into_bytes());
+                }
+                rows.push(row);
+            }
+        }
+    }
+    Table { columns, rows }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_only_some_shards_say_has_their_name() {
+        let answer = |rows: &[[&str; 4]]| TextResult {
+            columns: Table::of_text(&COLUMNS).columns,
+            rows: rows
+                .iter()
+                .map(|row| row.iter().map(|one| Some((*one).to_owned().into())).collect())
+                .collect(),
+        };
+        let fine = ["d.t", "check", "status", "OK"];
+        let broken = ["d.t", "check", "error", "Corrupt"];
+        let table = joined(vec![
+            ("s1".into(), answer(&[fine])),
+            ("s2".into(), answer(&[broken])),
+            ("s3".into(), answer(&[fine])),
+        ]);
+        let last = |row: &Row| String::from_utf8(row[3].clone().unwrap()).unwrap();
+        let texts: Vec<String> = table.rows.iter().map(last).collect();
+        assert_eq!(texts, ["OK", "shard s2: Corrupt"]);
+    }
+}

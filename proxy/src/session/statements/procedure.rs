@@ -1,0 +1,462 @@
+//! CALL: a procedure's statements run as the client's own, so that they reach the whole cluster and are part of its
+//! transaction. The shards keep the definitions.
+
+pub(crate) mod context;
+pub(crate) mod convert;
+mod frame;
+mod inner;
+
+use crate::{
+    error::{SqlError, failure::Failure, number},
+    execute::{answer::Protocol, diagnostics::Level, statement::Statement},
+    session::Session,
+};
+use convert::Cell;
+use frame::{Condition, Frame, value::Value};
+use shardline_router::{
+    plan::TableName,
+    procedure::{self, Argument, Direction, Instruction, Item, Target, Text, with_digits},
+};
+use shardline_wire::column::ColumnDefinition;
+use std::sync::Arc;
+
+/// Steps between two looks at the client and its KILL.
+const STEPS: u32 = 512;
+
+/// Why a step was not done.
+pub(crate) enum Stopped {
+    /// A handler may take it.
+    Raised(Condition),
+    /// The whole CALL ends.
+    Ended(Failure),
+}
+
+impl From<SqlError> for Stopped {
+    fn from(error: SqlError) -> Self {
+        Stopped::Raised(error.into())
+    }
+}
+
+impl From<Stopped> for Failure {
+    fn from(stopped: Stopped) -> Self {
+        match stopped {
+            Stopped::Raised(condition) => condition.error.into(),
+            Stopped::Ended(failure) => failure,
+        }
+    }
+}
+
+impl Session {
+    /// Runs a CALL and answers.
+    pub(crate) async fn call(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
+        if !self.called.is_empty() {
+            let what = "a procedure EXECUTEs a prepared CALL";
+            return Err(SqlError::not_supported(what, "write the CALL into the procedure").into());
+        }
+        let sql = self.with_literals(statement)?;
+        let program = procedure::read_call(&sql, self.exec.mode);
+        let program = program.map_err(|refusal| SqlError::refused(&refusal))?;
+        let mut frame = Frame::new(Arc::new(program));
+        self.affected = 0;
+        let observed = self.exec.observed.clone();
+        let run = self.run_program(&mut frame, statement.protocol).await;
+        self.exec.observed.counts_as(&observed);
+        run?;
+        self.answer_called(statement.position);
+        Ok(())
+    }
+
+    async fn run_program(&mut self, frame: &mut Frame, protocol: Protocol) -> Result<(), Failure> {
+        let procedure = frame.procedure.clone();
+        let mut steps = 0_u32;
+        while let Some(instruction) = procedure.code.get(frame.at) {
+            steps = steps.wrapping_add(1);
+            if steps.is_multiple_of(STEPS) {
+                self.look_up().await?;
+            }
+            frame.at += 1;
+            let back = match instruction {
+                Instruction::Unless { after, .. } => *after,
+                _ => frame.at,
+            };
+            let raised = match Box::pin(self.step(frame, instruction, protocol)).await {
+                Ok(()) => continue,
+                Err(Stopped::Ended(failure)) => return Err(failure),
+                Err(Stopped::Raised(condition)) => frame.raise(condition, back),
+            };
+            if let Err(condition) = raised
+                && !condition.is_warning
+            {
+                return Err(condition.error.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// A loop without a statement ends with its client too.
+    async fn look_up(&mut self) -> Result<(), Failure> {
+        tokio::task::yield_now().await;
+        let gone =
+            tokio::time::timeout(std::time::Duration::ZERO, self.exec.client.hung_up()).await;
+        if let Ok(lost) = gone {
+            return Err(Failure::Client(lost.into()));
+        }
+        match self.exec.registration.kill.state() {
+            Some(_) => Err(SqlError::interrupted().into()),
+            None => Ok(()),
+        }
+    }
+
+    async fn step(
+        &mut self,
+        frame: &mut Frame,
+        instruction: &Instruction,
+        protocol: Protocol,
+    ) -> Result<(), Stopped> {
+        match instruction {
+            Instruction::Run(text) => {
+                let sql = frame.written(text);
+                let mut done = self.run_inside(&sql, protocol).await;
+                if let Err(Stopped::Raised(condition)) = &done
+                    && convert::lacks_conversion(&condition.error)
+                {
+                    let all: Vec<_> = frame.conversions.iter().flatten().cloned().collect();
+                    self.make_conversions(&all).await?;
+                    done = self.run_inside(&sql, protocol).await;
+                }
+                done?;
+                self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
+                return self.warned();
+            }
+            Instruction::Select { query, into } => {
+                return self.select_into(frame, query, into).await;
+            }
+            Instruction::Set { variable, value } => {
+                return self.assign(frame, *variable, value).await;
+            }
+            Instruction::Unless { condition, to, .. } => {
+                if !self.is_true(frame, condition).await? {
+                    frame.at = *to;
+                }
+            }
+            Instruction::Jump { to, leave } => {
+                frame.leave(*leave);
+                frame.at = *to;
+            }
+            Instruction::Enter { handlers, cursors, end } => {
+                frame.enter(handlers.clone(), cursors.clone(), *end);
+            }
+            Instruction::Leave => frame.leave(1),
+            Instruction::Handled => frame.handled(),
+            Instruction::Open(cursor) => {
+                if frame.cursors.contains_key(cursor) {
+                    return Err(
+                        SqlError::of_program(1325, b"24000", "Cursor is already open").into()
+                    );
+                }
+                let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
+                let mut rows = self.rows(&frame.written(&query)).await?;
+                rows.rows.reverse();
+                frame.cursors.insert(*cursor, rows);
+            }
+            Instruction::Fetch { cursor, into } => return self.fetch(frame, *cursor, into).await,
+            Instruction::Close(cursor) => {
+                if frame.cursors.remove(cursor).is_none() {
+                    return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
+                }
+            }
+            Instruction::Call { database, name, arguments } => {
+                let database = database.as_deref().or(self.exec.state.database());
+                let database = database.ok_or_else(SqlError::no_database)?.to_owned();
+                let name = TableName { database, table: name.clone() };
+                let outer = self.nest()?;
+                let done = Box::pin(self.enter_procedure(frame, name, arguments, protocol)).await;
+                self.nesting = outer;
+                return done;
+            }
+            Instruction::Signal { again, state, message, number } => {
+                return self.signal(frame, *again, *state, message.as_ref(), number.as_ref()).await;
+            }
+            Instruction::Diagnose(asked) => {
+                for (target, item) in asked {
+                    let value = self.diagnosed(frame, *item);
+                    self.put(frame, vec![(target.clone(), value)]).await?;
+                }
+            }
+            Instruction::NoCase => {
+                let text = "Case not found for CASE statement";
+                return Err(SqlError::of_program(1339, b"20000", text).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The warnings of the last statement as a condition.
+    fn warned(&self) -> Result<(), Stopped> {
+        let Some((number, message)) = self.exec.diagnostics.last_warning() else { return Ok(()) };
+        let state = if number == NO_DATA { b"02000" } else { b"01000" };
+        let error = SqlError::from_server(number, *state, message.to_vec());
+        Err(Stopped::Raised(Condition { error, is_warning: true }))
+    }
+
+    async fn select_into(
+        &mut self,
+        frame: &mut Frame,
+        query: &Text,
+        into: &[Target],
+    ) -> Result<(), Stopped> {
+        let has_fraction = |place| matches!(into.get(place), Some(Target::Local(one)) if frame.procedure.variables[*one].kind.has_fraction());
+        let query = frame.written(query);
+        let query = with_digits(&query, self.exec.mode, has_fraction).unwrap_or(query);
+        let mut rows = self.rows(&query).await?;
+        if rows.columns.len() != into.len() {
+            let text = "The used SELECT statements have a different number of columns";
+            return Err(SqlError::of_program(1222, b"21000", text).into());
+        }
+        if rows.rows.len() > 1 {
+            let text = "Result consisted of more than one row";
+            return Err(SqlError::of_program(1172, b"42000", text).into());
+        }
+        let found = !rows.rows.is_empty();
+        (self.exec.values.found_rows, self.exec.values.row_count) = (found.into(), found.into());
+        let Some(row) = rows.rows.pop() else {
+            self.exec.diagnostics.push(Level::Warning, NO_DATA, NO_DATA_TEXT);
+            return self.warned();
+        };
+        self.affected += 1;
+        let cells = rows.columns.into_iter().zip(row);
+        let cells = cells.map(|(column, value)| Cell { column, value });
+        self.put(frame, into.iter().cloned().zip(cells).collect()).await
+    }
+
+    async fn fetch(
+        &mut self,
+        frame: &mut Frame,
+        cursor: usize,
+        into: &[usize],
+    ) -> Result<(), Stopped> {
+        let Some(rows) = frame.cursors.get_mut(&cursor) else {
+            return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
+        };
+        if rows.columns.len() != into.len() {
+            let text = "Incorrect number of FETCH variables";
+            return Err(SqlError::of_program(1328, b"HY000", text).into());
+        }
+        let Some(row) = rows.rows.pop() else {
+            return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
+        };
+        let cells = rows.columns.iter().cloned().zip(row);
+        let cells = cells.map(|(column, value)| Cell { column, value });
+        let targets = into.iter().map(|variable| Target::Local(*variable));
+        let fetched = targets.zip(cells).collect();
+        self.put(frame, fetched).await
+    }
+
+    /// Whether a condition is true; NULL is not.
+    async fn is_true(&mut self, frame: &Frame, condition: &Text) -> Result<bool, Stopped> {
+        if let Some(value) = frame.computed(condition) {
+            return Ok(value.is_some_and(|value| value != 0));
+        }
+        let sql = [b"SELECT (", frame.written(condition).as_slice(), b") IS TRUE"].concat();
+        let cell = self.cell(&sql).await?;
+        Ok(cell.value.as_deref() == Some(b"1"))
+    }
+
+    async fn assign(
+        &mut self,
+        frame: &mut Frame,
+        variable: usize,
+        value: &Text,
+    ) -> Result<(), Stopped> {
+        let cell = match frame.computed(value) {
+            Some(number) => Cell::integer(number),
+            None => {
+                self.value_for(&frame.procedure.variables[variable].kind, &frame.written(value))
+                    .await?
+            }
+        };
+        self.put(frame, vec![(Target::Local(variable), cell)]).await
+    }
+
+    async fn signal(
+        &mut self,
+        frame: &mut Frame,
+        again: bool,
+        state: Option<[u8; 5]>,
+        message: Option<&Text>,
+        number: Option<&Text>,
+    ) -> Result<(), Stopped> {
+        let handled = frame.condition().filter(|_| again).cloned();
+        if again && handled.is_none() {
+            let text = "RESIGNAL when handler not active";
+            return Err(SqlError::of_program(1645, b"0K000", text).into());
+        }
+        let mut condition = match (state, handled) {
+            (None, Some(handled)) => handled,
+            (state, handled) => {
+                let state = state.unwrap_or(*b"45000");
+                let (number, text) = match &state[..2] {
+                    b"01" => (1642, "Unhandled user-defined warning condition"),
+                    b"02" => (1643, "Unhandled user-defined not found condition"),
+                    _ => (1644, "Unhandled user-defined exception condition"),
+                };
+                let text = handled.map_or(text.into(), |handled| handled.error.message);
+                let error = SqlError::from_server(number, state, text);
+                Condition { error, is_warning: state.starts_with(b"01") }
+            }
+        };
+        if let Some(message) = message {
+            let told = self.told(frame, message).await?;
+            condition.error.message = told.chars().take(128).collect::<String>().into_bytes();
+        }
+        if let Some(number) = number {
+            let told = self.told(frame, number).await?;
+            let number = told.parse().ok().filter(|number| *number > 0);
+            condition.error.number =
+                number.ok_or_else(|| SqlError::wrong_value("MYSQL_ERRNO", &told))?;
+        }
+        if condition.is_warning {
+            let SqlError { number, message, .. } = &condition.error;
+            self.exec.diagnostics.push(Level::Warning, *number, message.clone());
+        }
+        Err(Stopped::Raised(condition))
+    }
+
+    async fn told(&mut self, frame: &Frame, text: &Text) -> Result<String, Stopped> {
+        let cell = self.cell(&convert::as_query(&frame.written(text), self.exec.mode)).await?;
+        Ok(String::from_utf8_lossy(cell.value.as_deref().unwrap_or_default()).into_owned())
+    }
+
+    fn diagnosed(&self, frame: &Frame, item: Item) -> Cell {
+        let warning = self.exec.diagnostics.last_warning();
+        let condition = frame.condition().map(|condition| &condition.error);
+        match item {
+            Item::Number => {
+                Cell::integer(Some(i64::from(condition.is_some() || warning.is_some())))
+            }
+            Item::RowCount => Cell::integer(Some(self.exec.values.row_count)),
+            Item::Errno => {
+                let number = condition.map(|error| error.number);
+                let number = number.or(warning.map(|(number, _)| number));
+                let column = ColumnDefinition::integer("v", true);
+                Cell { column, value: number.map(|number| number.to_string().into()) }
+            }
+            Item::State => Cell::text(condition.map(|error| error.state.to_vec())),
+            Item::Message => {
+                let message = condition.map(|error| error.message.clone());
+                Cell::text(message.or(warning.map(|(_, message)| message.to_vec())))
+            }
+        }
+    }
+
+    /// Runs a procedure for another one, or for the client.
+    async fn enter_procedure(
+        &mut self,
+        caller: &mut Frame,
+        name: TableName,
+        arguments: &[Argument],
+        protocol: Protocol,
+    ) -> Result<(), Stopped> {
+        let shown = format!("{}.{}", name.database, name.table);
+        self.check_recursion(&name).await?;
+        let definition = self.definition(&name).await;
+        // An account without EXECUTE does not learn whether the procedure exists.
+        let definer = definition.as_ref().ok().and_then(|found| found.definer.as_ref());
+        self.check_execute(&name, definer, &self.exec.catalog())?;
+        let definition = definition?;
+        let procedure = definition.procedure.clone();
+        let (expected, got) = (procedure.parameters.len(), arguments.len());
+        if expected != got {
+            let text = format!(
+                "Incorrect number of arguments for PROCEDURE {shown}; expected {expected}, got {got}"
+            );
+            return Err(SqlError::of_program(1318, b"42000", &text).into());
+        }
+        let mut given = Vec::new();
+        for (number, (direction, argument)) in
+            procedure.parameters.iter().zip(arguments).enumerate()
+        {
+            if *direction != Direction::In && argument.target.is_none() {
+                let text = format!(
+                    "OUT or INOUT argument {} for routine {shown} is not a variable or NEW \
+                     pseudo-variable in BEFORE trigger",
+                    number + 1
+                );
+                return Err(SqlError::of_program(1414, b"42000", &text).into());
+            }
+            if *direction != Direction::Out {
+                let value = match caller.computed(&argument.value) {
+                    Some(value) => Cell::integer(value),
+                    None => {
+                        let text = caller.written(&argument.value);
+                        self.value_for(&procedure.variables[number].kind, &text).await?
+                    }
+                };
+                given.push((Target::Local(number), value));
+            }
+        }
+        let before = self.enter_context(&definition, &name)?;
+        self.called.push(name);
+        let mut frame = Frame::new(procedure.clone());
+        let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
+        frame.conversions = kinds.collect();
+        self.prepare_conversions(&frame).await;
+        let run = async {
+            self.put(&mut frame, given).await?;
+            self.run_program(&mut frame, protocol).await.map_err(Stopped::Ended)
+        };
+        let run = run.await;
+        self.called.pop();
+        self.leave_context(before);
+        match run {
+            // A handler of the caller may take it.
+            Err(Stopped::Ended(Failure::Sql(error))) if !self.is_interrupted(&error) => {
+                return Err(error.into());
+            }
+            run => run?,
+        }
+        for (number, direction) in procedure.parameters.iter().enumerate() {
+            let target = arguments.get(number).and_then(|argument| argument.target.clone());
+            let Some(target) = target.filter(|_| *direction != Direction::In) else { continue };
+            let value = frame.values.get(number).cloned().unwrap_or_else(Value::null);
+            match target {
+                Target::User(name) => self.set_user(&name, &value)?,
+                Target::Local(_) => {
+                    let sql = format!("SELECT {}", value.typed());
+                    let cell = self.cell(sql.as_bytes()).await?;
+                    self.put(caller, vec![(target, cell)]).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a call that would exceed the session's `max_sp_recursion_depth`.
+    async fn check_recursion(&mut self, name: &TableName) -> Result<(), Stopped> {
+        let depth = self.called.iter().filter(|running| *running == name).count();
+        if depth == 0 {
+            return Ok(());
+        }
+        let limit = self.cell(b"SELECT @@max_sp_recursion_depth").await?.value;
+        let limit = limit.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<usize>().ok());
+        let limit = limit.unwrap_or(0);
+        if depth <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "Recursive limit {limit} (as set by the max_sp_recursion_depth variable) was exceeded \
+             for routine {}",
+            name.table
+        );
+        Err(SqlError::of_program(1456, b"HY000", &text).into())
+    }
+
+    /// Whether an error ends all that runs, whoever would handle it.
+    fn is_interrupted(&self, error: &SqlError) -> bool {
+        error.number == number::QUERY_INTERRUPTED && self.exec.registration.kill.state().is_some()
+    }
+}
+
+/// The number of "no data", and its text.
+const NO_DATA: u16 = 1329;
+const NO_DATA_TEXT: &str = "No data - zero rows fetched, selected, or processed";

@@ -1,0 +1,258 @@
+//! Values become what the variables are: most are of the type already, and a server converts the others, by a function
+//! with a parameter of that type. So what does not fit is the error that one server would give.
+
+use super::{
+    Stopped,
+    frame::{
+        Conversion, Frame,
+        value::{Value, is_of},
+    },
+};
+use crate::{
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
+use bytes::Bytes;
+use shardline_base::chain;
+use shardline_merge::DECIMALS_NOT_FIXED;
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind},
+    procedure::{Charset, Kind, Target, Variable, with_digits},
+    reserved::{CONVERSIONS, OWN_SCHEMA},
+};
+use shardline_txn_driver::setup::Readiness;
+use shardline_wire::{
+    column::ColumnDefinition,
+    value::{ColumnType, Layout},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The servers' number for a function that is not there.
+const NO_FUNCTION: u16 = 1305;
+
+/// A value with its column.
+#[derive(Clone, Debug)]
+pub(crate) struct Cell {
+    pub(crate) column: ColumnDefinition,
+    pub(crate) value: Option<Bytes>,
+}
+
+impl Cell {
+    pub(super) fn integer(value: Option<i64>) -> Self {
+        let column = ColumnDefinition::integer("v", false);
+        Cell { column, value: value.map(|value| value.to_string().into()) }
+    }
+
+    pub(super) fn text(value: Option<Vec<u8>>) -> Self {
+        let column =
+            ColumnDefinition { kind: ColumnType::VarString, ..ColumnDefinition::text("v", 1_024) };
+        Cell { column, value: value.map(Bytes::from) }
+    }
+
+    /// Its value as SQL that compares as it does: a number, a moment or NULL. None for texts, whose collation counts.
+    pub(crate) fn compared(&self) -> Option<String> {
+        let kind = self.column.kind;
+        let is_number = matches!(kind, ColumnType::Decimal | ColumnType::NewDecimal)
+            || (kind == ColumnType::Double && self.column.decimals >= DECIMALS_NOT_FIXED)
+            || matches!(
+                kind.layout(),
+                Some(Layout::Int1 | Layout::Int2 | Layout::Int4 | Layout::Int8)
+            );
+        let is_moment = matches!(kind, ColumnType::Date | ColumnType::DateTime);
+        let compares = self.value.is_none() || is_number || is_moment;
+        self.as_sql(&Kind::Any).ok().filter(|_| compares).map(|value| value.typed().to_owned())
+    }
+
+    /// Its value as SQL.
+    pub(crate) fn literal(&self) -> Result<String, SqlError> {
+        self.as_sql(&Kind::Any).map(|value| value.typed().to_owned())
+    }
+
+    fn as_sql(&self, kind: &Kind) -> Result<Value, SqlError> {
+        let collation = match kind {
+            Kind::Declared { charset: Charset::Written { collation }, .. } => collation.as_deref(),
+            Kind::Declared { .. } | Kind::Any => None,
+        };
+        let value = Value::of(&self.column, self.value.as_deref(), collation);
+        value.map_err(|error| SqlError::internal(error.to_string()))
+    }
+}
+
+/// A query that gives an expression's value. A query in parentheses is that query: its rows need not be brought
+/// to one server.
+pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
+    let inner = || {
+        let tokens = Lexer::tokenize(expression, mode).ok()?;
+        let mut depth = 0_usize;
+        let first = tokens.kind(0)? == TokenKind::LeftParen && tokens.is_keyword(1, "SELECT");
+        for (index, token) in tokens.iter().enumerate() {
+            match token.kind {
+                TokenKind::LeftParen => depth += 1,
+                TokenKind::RightParen => depth = depth.checked_sub(1)?,
+                _ => {}
+            }
+            if depth == 0 {
+                let last = index + 1 == tokens.len();
+                let inside = tokens.get(1)?.span.range().start..token.span.range().start;
+                return (first && last).then(|| expression.get(inside)).flatten();
+            }
+        }
+        None
+    };
+    match inner() {
+        Some(query) => query.to_vec(),
+        None => [b"SELECT ", expression].concat(),
+    }
+}
+
+impl Session {
+    /// The value of an expression, for a variable of that type.
+    pub(super) async fn value_for(
+        &mut self,
+        kind: &Kind,
+        expression: &[u8],
+    ) -> Result<Cell, Stopped> {
+        let query = as_query(expression, self.exec.mode);
+        self.cell(&with_digits(&query, self.exec.mode, |_| kind.has_fraction()).unwrap_or(query))
+            .await
+    }
+
+    /// Puts values into variables.
+    pub(super) async fn put(
+        &mut self,
+        frame: &mut Frame,
+        values: Vec<(Target, Cell)>,
+    ) -> Result<(), Stopped> {
+        let mut others = Vec::new();
+        for (target, cell) in values {
+            let variable = match target {
+                Target::User(name) => {
+                    self.set_user(&name, &cell.as_sql(&Kind::Any)?)?;
+                    continue;
+                }
+                Target::Local(variable) => variable,
+            };
+            let Some(declared) = frame.procedure.variables.get(variable) else { continue };
+            let value = cell.as_sql(&declared.kind)?;
+            if is_of(&declared.kind, &cell.column, cell.value.as_deref()) {
+                frame.values[variable] = value;
+            } else {
+                others.push((variable, value));
+            }
+        }
+        for (variable, value) in others {
+            let Variable { name, kind } = frame.procedure.variables[variable].clone();
+            let conversion = self.conversion(&kind);
+            let conversion =
+                conversion.ok_or_else(|| SqlError::internal("a variable has no type"))?;
+            let converted = self.converted(&conversion, &value).await;
+            let converted = converted.map_err(|stopped| stopped.about(&name))?;
+            frame.values[variable] = converted.as_sql(&kind)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_user(&mut self, name: &str, value: &Value) -> Result<(), SqlError> {
+        let set = self.exec.state.set_user_variable(&name.to_lowercase(), value.literal());
+        set.map_err(|error| {
+            SqlError::not_supported(error.to_string(), "set fewer or shorter variables")
+        })
+    }
+
+    /// The conversion to a type under the settings of now.
+    pub(super) fn conversion(&self, kind: &Kind) -> Option<Conversion> {
+        let Kind::Declared { text, charset, .. } = kind else { return None };
+        let collation = &self.text_collation;
+        let declared = match charset {
+            Charset::Database if !collation.is_empty() => {
+                let charset = collation.split('_').next().unwrap_or(collation);
+                format!("{text} CHARACTER SET {charset} COLLATE {collation}")
+            }
+            Charset::Database | Charset::None | Charset::Written { .. } => text.clone(),
+        };
+        let sql_mode = self.exec.state.variable("sql_mode").map(|mode| mode.as_str().to_owned());
+        let sql_mode = sql_mode.unwrap_or_else(|| "DEFAULT".into());
+        let hash = xxh3_64(format!("{declared}\n{sql_mode}").as_bytes());
+        Some(Conversion {
+            function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"),
+            declared,
+            sql_mode,
+        })
+    }
+
+    async fn converted(&mut self, conversion: &Conversion, value: &Value) -> Result<Cell, Stopped> {
+        let sql = format!("SELECT {}({})", conversion.function, value.typed());
+        let names = self.read_utf8()?;
+        let mut asked = self.ask_any(sql.as_bytes()).await;
+        if let Err(Failure::Sql(error)) = &asked
+            && lacks_conversion(error)
+        {
+            let made = self.make_conversions(std::slice::from_ref(conversion)).await;
+            asked = match made {
+                Ok(()) => self.ask_any(sql.as_bytes()).await,
+                Err(error) => Err(error.into()),
+            };
+        }
+        self.exec.state.set_names(names);
+        let found = match asked {
+            Ok(found) => found,
+            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => return Err(error.into()),
+            Err(failure) => return Err(Stopped::Ended(failure)),
+        };
+        let column = found.columns.into_iter().next();
+        let column = column.ok_or_else(|| SqlError::internal("a conversion gave no column"))?;
+        let value = found.rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten();
+        Ok(Cell { column, value })
+    }
+
+    /// Makes conversions on all shards, beside whatever transaction is open.
+    pub(super) async fn make_conversions(&self, all: &[Conversion]) -> Result<(), SqlError> {
+        let distributed = &self.exec.shared.distributed;
+        let shards = self.exec.catalog().shard_ids();
+        for shard in shards {
+            let unreachable =
+                |reason: &str| SqlError::shard_unreachable(&shard.to_string(), reason);
+            if let Readiness::NotReady(reason) = distributed.readiness(shard).await {
+                return Err(unreachable(&reason));
+            }
+            let connection = distributed.control.connection(shard).await;
+            // It is not given back, and so nobody else has its sql_mode.
+            let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
+            for Conversion { function, declared, sql_mode } in all {
+                // Making one that is there waits for all transactions that use it.
+                if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
+                    continue;
+                }
+                let create = format!(
+                    "CREATE FUNCTION IF NOT EXISTS {function}(v {declared}) RETURNS {declared} \
+                     DETERMINISTIC NO SQL SQL SECURITY INVOKER RETURN v"
+                );
+                for sql in [format!("SET SESSION sql_mode = {sql_mode}"), create] {
+                    let made = connection.query(&sql).await;
+                    made.map_err(|error| unreachable(&chain(&error)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Stopped {
+    /// An error of a conversion says its parameter's name: the variable's is meant.
+    fn about(self, variable: &str) -> Self {
+        match self {
+            Stopped::Raised(mut condition) => {
+                let text = condition.error.message_text().replace("'v'", &format!("'{variable}'"));
+                condition.error.message = text.into_bytes();
+                Stopped::Raised(condition)
+            }
+            Stopped::Ended(failure) => Stopped::Ended(failure),
+        }
+    }
+}
+
+/// Whether a statement needs a conversion that a shard does not have yet.
+pub(super) fn lacks_conversion(error: &SqlError) -> bool {
+    error.number == NO_FUNCTION
+        && error.message_text().contains(&format!("{OWN_SCHEMA}.{CONVERSIONS}"))
+}

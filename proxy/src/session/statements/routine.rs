@@ -1,0 +1,192 @@
+//! CREATE and DROP of functions and procedures: every shard has the cluster's.
+
+use super::trigger;
+use crate::{
+    cluster::{schema::quoted, schema_change::has_followed},
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
+use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_model::{
+    function::Uses,
+    id::{Epoch, ShardId},
+};
+use shardline_router::{
+    called,
+    definer::Clauses,
+    lexer::SqlMode,
+    plan::{Routine, RoutineStatement, TableName},
+};
+use std::time::{Duration, Instant};
+
+/// How long proxies may take to know of a function.
+const FOLLOW_MAX: Duration = Duration::from_secs(30);
+/// A server's note that it has no account of the definer's name.
+const NO_SUCH_DEFINER: u16 = 1449;
+const PAUSE: Duration = Duration::from_millis(5);
+
+fn full(name: &TableName) -> String {
+    format!("{}.{}", quoted(&name.database), quoted(&name.table))
+}
+
+impl Session {
+    /// Makes or drops one on all shards, or on none.
+    pub(super) async fn routine_statement(
+        &mut self,
+        statement: &RoutineStatement,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
+        self.exec.commit_implicitly().await?;
+        let catalog = self.exec.catalog();
+        if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
+            let what = format!("shard '{}' is getting the cluster's definitions", joining.name);
+            return Err(SqlError::not_supported(what, "send it again when it is there").into());
+        }
+        // All do it in one order, so that of two with one name the second fails at the first shard.
+        let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
+        drop(catalog);
+        match statement {
+            RoutineStatement::Create { routine, name, if_not_exists, or_replace, text, uses } => {
+                let text = sql.get(text.clone()).unwrap_or_default();
+                let verb = if *or_replace { "CREATE OR REPLACE " } else { "CREATE " };
+                let definer = self.definer_of(Clauses::of(sql, self.exec.mode));
+                let Some(uses) = uses.as_deref() else {
+                    // Servers never run a procedure, so they can keep its true definer.
+                    let clause = definer.map(|definer| definer.clause()).unwrap_or_default();
+                    let create = [verb.as_bytes(), clause.as_bytes(), b" ", text].concat();
+                    self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists)
+                        .await?;
+                    self.exec.diagnostics.remove(NO_SUCH_DEFINER);
+                    return Ok(());
+                };
+                let create = [verb.as_bytes(), text].concat();
+                // One of that name may be there, and stay.
+                let before = self.exec.catalog().function(&name.database, &name.table);
+                // Until the new body is on every shard, the invoker's privileges apply.
+                let stays = before.as_ref().filter(|_| !or_replace);
+                let mut both =
+                    Uses { definer: stays.and_then(|old| old.definer.clone()), ..uses.clone() };
+                both.extend(before.clone().unwrap_or_default());
+                let since = self.note_function(name, Some(&both)).await?;
+                if let Err(refusal) = self.admit_function(name, &shards, since).await {
+                    self.note_function(name, before.as_ref()).await?;
+                    return Err(refusal.into());
+                }
+                self.make_everywhere(&shards, (*routine, name), &create, *if_not_exists).await?;
+                let created = Uses { definer, ..uses.clone() };
+                let existed = *if_not_exists && stays.is_some();
+                self.note_function(name, Some(if existed { &both } else { &created })).await?;
+            }
+            RoutineStatement::Drop { routine, name, if_exists } => {
+                let forgotten =
+                    self.exec.catalog().with_function(&name.database, &name.table, None);
+                for (number, shard) in shards.into_iter().enumerate() {
+                    // Where it was begun it is ended.
+                    let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
+                    let drop = format!("DROP {} {condition}{}", routine.word(), full(name));
+                    self.exec.on_shard(shard, drop.as_bytes()).await?;
+                }
+                if let Some(change) = forgotten.filter(|_| *routine == Routine::Function)
+                    && let Err(error) = self.exec.shared.meta.propose(change).await
+                {
+                    // Somebody may be making it again. A record too many changes no answer.
+                    tracing::info!(%error, "the catalog keeps what a dropped function has used");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the catalog say what a function uses; from which epoch on.
+    async fn note_function(
+        &self,
+        name: &TableName,
+        uses: Option<&Uses>,
+    ) -> Result<Epoch, SqlError> {
+        let deadline = Instant::now() + FOLLOW_MAX;
+        loop {
+            let change =
+                self.exec.catalog().with_function(&name.database, &name.table, uses.cloned());
+            let Some(change) = change else { return Ok(self.exec.catalog().epoch) };
+            match self.exec.shared.meta.propose(change).await {
+                Ok(applied) => return Ok(applied.epoch),
+                Err(ProposeError::Rejected(why))
+                    if why.kind == RejectionKind::Moved && Instant::now() < deadline =>
+                {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                Err(error) => {
+                    return Err(SqlError::metadata_unavailable(
+                        "CREATE FUNCTION",
+                        &error.to_string(),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// One that reads tables is made when all proxies plan by that, and no trigger would call it without a plan.
+    async fn admit_function(
+        &self,
+        name: &TableName,
+        shards: &[ShardId],
+        since: Epoch,
+    ) -> Result<(), SqlError> {
+        if !called::reads_tables(
+            format!("{}()", full(name)).as_bytes(),
+            SqlMode::default(),
+            None,
+            &self.exec.catalog(),
+        ) {
+            return Ok(());
+        }
+        let deadline = Instant::now() + FOLLOW_MAX;
+        while !has_followed(&self.exec.shared, since).await {
+            if Instant::now() >= deadline {
+                let what = "a statement that began before the function was declared is not over";
+                return Err(SqlError::not_supported(what, "send it again later"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        let shard = shards.first().ok_or_else(SqlError::no_shards)?;
+        trigger::check_calls(&self.exec.shared, *shard).await
+    }
+
+    async fn make_everywhere(
+        &mut self,
+        shards: &[ShardId],
+        (routine, name): (Routine, &TableName),
+        create: &[u8],
+        may_be_there: bool,
+    ) -> Result<(), Failure> {
+        for (done, shard) in shards.iter().enumerate() {
+            let Err(failure) = self.make_routine(*shard, routine, name, create).await else {
+                continue;
+            };
+            // One that was there before must stay.
+            for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
+                let drop = format!("DROP {} IF EXISTS {}", routine.word(), full(name));
+                // What failed first is what the client is told.
+                let _ = self.exec.on_shard(*shard, drop.as_bytes()).await;
+            }
+            return Err(failure);
+        }
+        Ok(())
+    }
+
+    async fn make_routine(
+        &mut self,
+        shard: ShardId,
+        routine: Routine,
+        name: &TableName,
+        create: &[u8],
+    ) -> Result<(), Failure> {
+        self.exec.on_shard(shard, create).await?;
+        if routine == Routine::Procedure {
+            return Ok(());
+        }
+        // The account that made it is this proxy's, and goes with it.
+        let invoker = format!("ALTER {} {} SQL SECURITY INVOKER", routine.word(), full(name));
+        self.exec.on_shard(shard, invoker.as_bytes()).await.map(|_| ())
+    }
+}

@@ -1,0 +1,351 @@
+//! Statements that the session does itself: transactions, USE, KILL and SHOW.
+
+use super::{
+    audited::Concern,
+    maintain, table_status,
+    transactions::{self, transaction_resolve_columns, transaction_status_columns},
+};
+use crate::{
+    cluster::registry::Kill,
+    error::{
+        SqlError,
+        failure::{ClientLost, Failure},
+    },
+    execute::{
+        Position,
+        answer::{Protocol, Table},
+        statement::Statement,
+        transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_sql},
+    },
+    session::Session,
+};
+use shardline_router::plan::{AccountStatement, SessionStatement};
+use shardline_wire::column::ColumnDefinition;
+
+impl Session {
+    /// Runs one, and answers.
+    pub(crate) async fn session_statement(
+        &mut self,
+        statement: SessionStatement,
+        sql: &[u8],
+        protocol: Protocol,
+        position: Position,
+    ) -> Result<(), Failure> {
+        match statement {
+            SessionStatement::Use { database } => {
+                self.use_database(&database)?;
+                self.exec.track_database();
+            }
+            SessionStatement::Set { assignments } => Box::pin(self.set(&assignments)).await?,
+            SessionStatement::Begin { read_only, consistent_snapshot } => {
+                self.unlock_for_transaction().await?;
+                self.check_isolation()?;
+                let finish = self.exec.transaction.begin(read_only, consistent_snapshot);
+                self.exec.finish(finish).await?;
+                if consistent_snapshot && self.exec.keeps_one_snapshot() {
+                    self.exec.settings.raise();
+                }
+                self.keep_snapshots();
+                if consistent_snapshot {
+                    Box::pin(self.begin_snapshots()).await?;
+                }
+            }
+            SessionStatement::Commit { chain, release } => {
+                return self.end_transaction(Verb::Commit, chain, release, position).await;
+            }
+            SessionStatement::Rollback { chain, release } => {
+                return self.end_transaction(Verb::Rollback, chain, release, position).await;
+            }
+            SessionStatement::Savepoint { name } => {
+                if self.exec.transaction.savepoint(&name)? {
+                    self.exec.on_branches(&savepoint_sql(&name)).await?;
+                }
+            }
+            SessionStatement::RollbackTo { name } => {
+                self.exec.transaction.rollback_to(&name)?;
+                self.exec.written.keep(self.exec.transaction.writers());
+                self.exec.on_branches(&rollback_to_sql(&name)).await?;
+            }
+            SessionStatement::ReleaseSavepoint { name } => {
+                self.exec.transaction.release_savepoint(&name)?;
+                self.exec.on_branches(&release_sql(&name)).await?;
+            }
+            SessionStatement::Prepare { name, text } => {
+                Box::pin(self.prepare_text(name, text)).await?;
+                self.exec.values.row_count = 0;
+                return self.answer_ok_saying("Statement prepared", position);
+            }
+            SessionStatement::Execute { name, arguments } => {
+                return Box::pin(self.execute_text(&name, &arguments, position)).await;
+            }
+            SessionStatement::ExecuteImmediate { text, arguments } => {
+                return Box::pin(self.execute_immediate(text, &arguments, position)).await;
+            }
+            SessionStatement::SetFor { assignments, statement } => {
+                let sql = sql.get(statement).unwrap_or_default();
+                let inner = Statement { protocol, ..Statement::text(sql, position) };
+                return Box::pin(self.set_for(&assignments, inner)).await;
+            }
+            SessionStatement::Deallocate { name } => {
+                if !self.statements.remove_named(&name) {
+                    return Err(SqlError::unknown_statement(&name, "DEALLOCATE PREPARE").into());
+                }
+            }
+            SessionStatement::LockTables { tables, wait_s } => {
+                Box::pin(self.lock_tables(&tables, false, wait_s)).await?;
+            }
+            SessionStatement::LockEverything => {
+                Box::pin(self.lock_tables(&[], true, None)).await?;
+            }
+            SessionStatement::UnlockTables => Box::pin(self.unlock_statement()).await?,
+            SessionStatement::FlushTables => self.exec.commit_implicitly().await?,
+            SessionStatement::Kill { id, query_only } => {
+                let kill = if query_only { Kill::Query } else { Kill::Connection };
+                Box::pin(self.kill(id, kill)).await?;
+            }
+            SessionStatement::ShowDatabases { like } => {
+                let table = self.databases_table(like.as_deref());
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowCreateTable { table } => {
+                return Box::pin(self.show_create_table(&table, protocol, position)).await;
+            }
+            SessionStatement::ShowWarnings { errors_only, count_only, offset, limit } => {
+                self.exec.diagnostics.keep_first(self.conditions_shown());
+                let table = if count_only {
+                    self.exec.diagnostics.count_table(errors_only)
+                } else {
+                    self.exec.diagnostics.table(errors_only, offset, limit)
+                };
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowSessions(list) => {
+                return Box::pin(self.show_sessions(list, protocol, position)).await;
+            }
+            SessionStatement::ShowStatus { like } => {
+                return Box::pin(self.show_status(like.as_deref(), sql, protocol, position)).await;
+            }
+            SessionStatement::ShowVariables { global, like } => {
+                let table = self.variables_table(global, &like);
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowTableStatus { database } => {
+                let database = database.as_deref();
+                return Box::pin(table_status::show_table_status(
+                    &mut self.exec,
+                    sql,
+                    database,
+                    protocol,
+                    position,
+                ))
+                .await;
+            }
+            SessionStatement::MaintainTables { tables } => {
+                return Box::pin(maintain::maintain_tables(
+                    &mut self.exec,
+                    &tables,
+                    sql,
+                    protocol,
+                    position,
+                ))
+                .await;
+            }
+            SessionStatement::ChecksumTables { tables } => {
+                return Box::pin(maintain::checksum_tables(
+                    &mut self.exec,
+                    &tables,
+                    sql,
+                    protocol,
+                    position,
+                ))
+                .await;
+            }
+            SessionStatement::Account(statement) => match &*statement {
+                AccountStatement::SetRoles(roles) => self.set_roles(roles)?,
+                statement => {
+                    let change = async |own: &mut Self| own.account_statement(statement).await;
+                    Box::pin(self.audited(Concern::Accounts, sql, change)).await?;
+                }
+            },
+            SessionStatement::Temporary(statement) => {
+                return Box::pin(self.temporary_table(&statement, sql, position)).await;
+            }
+            SessionStatement::Call { .. } | SessionStatement::Program => {
+                return Err(SqlError::internal("a CALL came without its values").into());
+            }
+            SessionStatement::Routine(statement) => {
+                let change = async |own: &mut Self| own.routine_statement(&statement, sql).await;
+                Box::pin(self.audited(Concern::Routines, sql, change)).await?;
+            }
+            SessionStatement::Trigger(statement) => {
+                let change = async |own: &mut Self| own.trigger_statement(&statement).await;
+                Box::pin(self.audited(Concern::Triggers, sql, change)).await?;
+            }
+            SessionStatement::ShowDefinitions(shown) => {
+                return Box::pin(self.show_definitions(&shown, sql, protocol, position)).await;
+            }
+            SessionStatement::ShowWhere { show, condition } => {
+                let table = Box::pin(self.shown_where(&show, &condition)).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowGrants { user } => {
+                let table = self.grants_table(user.as_deref())?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowShards => {
+                let table = self.shards_table();
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowTransactions => {
+                let table = transactions::transactions_table(&self.exec);
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowTransactionStatus { xid } => {
+                let table =
+                    transactions::transaction_status_table(&self.exec, xid.as_deref()).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::TransactionResolve { xid, choice, shard } => {
+                let table =
+                    transactions::resolve_transaction(&self.exec, &xid, choice, shard.as_deref())
+                        .await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ShowJobs => {
+                let table = self.jobs_table().await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::CallOperation { procedure, arguments } => {
+                let table = self.call_operation(procedure, arguments).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::ReadOperations { tables } => {
+                return self.read_operations(sql, &tables, protocol, position).await;
+            }
+            SessionStatement::ExplainSharding { statement } => {
+                let inner = sql.get(statement).unwrap_or_default();
+                let table = Box::pin(self.explain(inner)).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+        }
+        self.exec.values.row_count = 0;
+        self.answer_ok_at(position)
+    }
+
+    /// `max_error_count`.
+    fn conditions_shown(&self) -> usize {
+        let set =
+            self.exec.state.variable("max_error_count").and_then(|one| one.as_str().parse().ok());
+        set.unwrap_or(if self.exec.mode.is_mariadb() { 64 } else { 1_024 })
+    }
+
+    async fn end_transaction(
+        &mut self,
+        verb: Verb,
+        chain: bool,
+        release: bool,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let finish = self.exec.transaction.finish(verb, if chain { Chain::Yes } else { Chain::No });
+        self.exec.finish(finish).await?;
+        self.exec.values.row_count = 0;
+        self.answer_ok_at(position)?;
+        if release {
+            self.exec.client.flush(&self.exec.registration.kill).await?;
+            return Err(ClientLost::Quit.into());
+        }
+        Ok(())
+    }
+
+    /// The columns of a session statement's result, for its preparation.
+    pub(crate) fn columns_of(&self, statement: &SessionStatement) -> Vec<ColumnDefinition> {
+        match statement {
+            SessionStatement::ShowDatabases { like } => {
+                self.databases_table(like.as_deref()).columns
+            }
+            SessionStatement::ShowWarnings { errors_only, count_only: true, .. } => {
+                self.exec.diagnostics.count_table(*errors_only).columns
+            }
+            SessionStatement::ShowWarnings { errors_only, .. } => {
+                self.exec.diagnostics.table(*errors_only, 0, None).columns
+            }
+            SessionStatement::ShowSessions(list) => {
+                super::show::processlist_table(&[], *list).columns
+            }
+            SessionStatement::ShowGrants { user } => {
+                self.grants_table(user.as_deref()).map(|table| table.columns).unwrap_or_default()
+            }
+            SessionStatement::ShowTableStatus { .. } => Table::of_text(&TABLE_STATUS).columns,
+            SessionStatement::MaintainTables { .. } => Table::of_text(&maintain::COLUMNS).columns,
+            SessionStatement::ChecksumTables { .. } => {
+                Table::of_text(&maintain::CHECKSUM_COLUMNS).columns
+            }
+            SessionStatement::ShowShards => self.shards_table().columns,
+            SessionStatement::ShowTransactions => {
+                transactions::transactions_table(&self.exec).columns
+            }
+            SessionStatement::ShowJobs => self.jobs_columns(),
+            SessionStatement::ShowTransactionStatus { .. } => transaction_status_columns().columns,
+            SessionStatement::TransactionResolve { .. } => transaction_resolve_columns().columns,
+            SessionStatement::ShowStatus { .. } | SessionStatement::ShowVariables { .. } => {
+                Table::of_text(&["Variable_name", "Value"]).columns
+            }
+            SessionStatement::ShowCreateTable { .. } => {
+                Table::of_text(&["Table", "Create Table"]).columns
+            }
+            SessionStatement::ExplainSharding { .. } => Table::of_text(&["Plan"]).columns,
+            SessionStatement::Use { .. }
+            | SessionStatement::Set { .. }
+            | SessionStatement::Begin { .. }
+            | SessionStatement::Commit { .. }
+            | SessionStatement::Rollback { .. }
+            | SessionStatement::Savepoint { .. }
+            | SessionStatement::RollbackTo { .. }
+            | SessionStatement::ReleaseSavepoint { .. }
+            | SessionStatement::Prepare { .. }
+            | SessionStatement::Execute { .. }
+            | SessionStatement::ExecuteImmediate { .. }
+            | SessionStatement::SetFor { .. }
+            | SessionStatement::Program
+            | SessionStatement::Deallocate { .. }
+            | SessionStatement::CallOperation { .. }
+            | SessionStatement::ReadOperations { .. }
+            | SessionStatement::LockTables { .. }
+            | SessionStatement::Account(_)
+            | SessionStatement::Temporary(_)
+            | SessionStatement::Routine(_)
+            | SessionStatement::Trigger(_)
+            | SessionStatement::ShowDefinitions(_)
+            | SessionStatement::ShowWhere { .. }
+            | SessionStatement::Call { .. }
+            | SessionStatement::LockEverything
+            | SessionStatement::UnlockTables
+            | SessionStatement::FlushTables
+            | SessionStatement::Kill { .. } => Vec::new(),
+        }
+    }
+}
+
+/// The columns of SHOW TABLE STATUS, for its preparation.
+const TABLE_STATUS: [&str; 20] = [
+    "Name",
+    "Engine",
+    "Version",
+    "Row_format",
+    "Rows",
+    "Avg_row_length",
+    "Data_length",
+    "Max_data_length",
+    "Index_length",
+    "Data_free",
+    "Auto_increment",
+    "Create_time",
+    "Update_time",
+    "Check_time",
+    "Collation",
+    "Checksum",
+    "Create_options",
+    "Comment",
+    "Max_index_length",
+    "Temporary",
+];

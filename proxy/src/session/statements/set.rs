@@ -1,0 +1,219 @@
+//! SET: what the proxy keeps itself is set here; everything else is set on a real server
+//! that has the session's state, and read back, so that it can be put on any connection.
+
+use crate::{
+    cluster::self_checks::Share,
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+        number::NOT_SUPPORTED,
+    },
+    execute::{
+        diagnostics::Level,
+        read_back::{ONE, ServerPart, first_value, state_error, user_variables_of},
+        settings::{SELF_CHECK, Settings, boolean},
+    },
+    session::Session,
+};
+use shardline_backend::{config::ReadFrom, state::SqlLiteral};
+use shardline_router::{lexer::SqlMode, plan::Assignment};
+use std::time::Duration;
+
+impl Session {
+    /// Makes the assignments of a SET whose values any server can tell.
+    pub(super) async fn set_plain(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
+        let mut server = ServerPart::default();
+        let mut own = Vec::new();
+        for assignment in assignments {
+            match assignment {
+                Assignment::Global { name, value } if name == SELF_CHECK => {
+                    let share = Share::parse(value);
+                    let share = share.ok_or_else(|| SqlError::wrong_value(name, value))?;
+                    self.exec.shared.self_checks.set_share(share);
+                }
+                Assignment::Global { name, .. } => {
+                    return Err(SqlError::global_variable(name).into());
+                }
+                Assignment::Transaction { global: true, .. } => {
+                    return Err(SqlError::global_variable("TRANSACTION").into());
+                }
+                Assignment::Session { name, .. }
+                    if name == "autocommit"
+                        || name == "sql_log_bin"
+                        || name.starts_with("shardline_") =>
+                {
+                    own.push(assignment);
+                }
+                Assignment::Transaction { next_only: true, .. } => own.push(assignment),
+                Assignment::Transaction { characteristics, .. } => {
+                    server.transaction.push(format!("SET SESSION TRANSACTION {characteristics}"));
+                }
+                Assignment::UserVariable { name, value } => server.user_variable(name, value),
+                Assignment::Session { name, value } => server.session_variable(name, value),
+                Assignment::Names { charset, collation, character_set_only } => {
+                    server.names(charset.as_deref(), collation.as_deref(), *character_set_only);
+                }
+            }
+        }
+        if !server.is_empty() {
+            self.set_on_server(&server).await?;
+        }
+        for assignment in own {
+            self.set_own(assignment).await?;
+        }
+        Ok(())
+    }
+
+    async fn set_own(&mut self, assignment: &Assignment) -> Result<(), Failure> {
+        match assignment {
+            Assignment::Session { name, value } if name == "autocommit" => {
+                let on = match boolean(value) {
+                    _ if value.trim().eq_ignore_ascii_case("default") => true,
+                    Some(on) => on,
+                    None => self.evaluate_boolean(name, value).await?,
+                };
+                self.exec.track_autocommit(on);
+                self.set_autocommit(on).await
+            }
+            Assignment::Session { name, value } if name == "sql_log_bin" => {
+                if boolean(value) == Some(false) {
+                    let text = "sql_log_bin stays ON: transactions and replicas need whole binlogs";
+                    self.exec.diagnostics.push(Level::Note, NOT_SUPPORTED, text);
+                }
+                Ok(())
+            }
+            Assignment::Session { name, value } => {
+                // A transaction has one level from its begin to its end.
+                if name == "shardline_read_consistency" && self.exec.transaction.is_open() {
+                    return Err(SqlError::transaction_in_progress().into());
+                }
+                let mut settings = self.exec.settings.clone();
+                settings.set(name, value)?;
+                self.keep_settings(settings);
+                Ok(())
+            }
+            Assignment::Transaction { characteristics, .. } => {
+                Ok(self.exec.transaction.set_next(characteristics)?)
+            }
+            Assignment::UserVariable { .. }
+            | Assignment::Global { .. }
+            | Assignment::Names { .. } => Ok(()),
+        }
+    }
+
+    /// Goes on with other settings.
+    pub(super) fn keep_settings(&mut self, settings: Settings) {
+        self.exec.settings = settings;
+        if self.exec.settings.read_from != ReadFrom::Primary {
+            // What it has written before was not noted.
+            self.exec.seen.ask_primary();
+            self.exec.shared.pools.want_readers(&self.exec.shared.meta.catalog());
+        }
+        self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
+        self.exec.values.read_from = self.exec.settings.read_from.name();
+    }
+
+    async fn set_autocommit(&mut self, on: bool) -> Result<(), Failure> {
+        if on {
+            self.exec.state.set_variable_default("autocommit");
+        } else {
+            let off = SqlLiteral::integer(0);
+            self.exec.state.set_variable("autocommit", off).map_err(state_error)?;
+        }
+        match self.exec.transaction.set_autocommit(on) {
+            Some(finish) => self.exec.finish(finish).await,
+            None => Ok(()),
+        }
+    }
+
+    /// A value that only a server can tell, such as `@old`.
+    async fn evaluate_boolean(&mut self, name: &str, value: &str) -> Result<bool, Failure> {
+        let result = self.ask_any(format!("SELECT {value}{ONE}").as_bytes()).await?;
+        let text = first_value(&result).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text).into_owned();
+        boolean(&text).ok_or_else(|| SqlError::wrong_value(name, &text).into())
+    }
+
+    async fn set_on_server(&mut self, server: &ServerPart) -> Result<(), Failure> {
+        let shards = self.exec.any_shards(&self.exec.catalog());
+        let mut last = Err(SqlError::no_shards().into());
+        for shard in shards {
+            let mut connection = match self.exec.connection(shard).await {
+                Ok(connection) => connection,
+                Err(Failure::Sql(error)) if error.is_unreachable_shard() => {
+                    last = Err(error.into());
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
+            let mut made = false;
+            let set = server
+                .apply(&mut connection, &self.exec.state, &mut made, &mut self.exec.tracked)
+                .await;
+            if made && matches!(&set, Err(BackendFailure::Told(_))) {
+                match self.exec.transaction.is_branch(shard) || self.exec.temporary.is_at(shard) {
+                    true => connection.note_applied(server.unsure(&self.exec.state)),
+                    false => connection.poison(),
+                }
+            }
+            let (state, mode) = self.exec.put_back(connection, set).await?;
+            self.exec.state = state;
+            self.take_over(&server.variables);
+            if let Some(mode) = mode {
+                self.exec.mode = SqlMode { server_version: self.exec.mode.server_version, ..mode };
+            }
+            match server.client {
+                true => self.client_characters(),
+                false => self.reads_utf8(),
+            }
+            let waits = server.variables.iter().any(|name| name == "wait_timeout");
+            if waits {
+                let seconds = self.exec.state.variable("wait_timeout");
+                let seconds = seconds.and_then(|literal| literal.as_str().parse().ok());
+                self.exec.settings.wait_timeout = seconds.map(Duration::from_secs);
+            }
+            return Ok(());
+        }
+        last
+    }
+
+    /// Variables that were set on a server, and are about what the session does itself.
+    fn take_over(&mut self, names: &[String]) {
+        for name in names {
+            let value =
+                self.exec.state.variable(name).map(|value| value.as_str().trim_matches('\''));
+            match (name.as_str(), value) {
+                ("last_insert_id" | "identity", Some(id)) => {
+                    self.exec.values.last_insert_id = id.parse().unwrap_or_default();
+                    self.exec.state.set_variable_default(name);
+                }
+                ("auto_increment_increment" | "auto_increment_offset", Some("1"))
+                | ("insert_id" | "sql_auto_is_null", Some("0")) => {}
+                (
+                    "auto_increment_increment"
+                    | "auto_increment_offset"
+                    | "insert_id"
+                    | "sql_auto_is_null",
+                    _,
+                ) => {
+                    let text =
+                        format!("{name} does not apply to the ids of sharded and broadcast tables");
+                    self.exec.diagnostics.push(Level::Warning, NOT_SUPPORTED, text);
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn user_variables_are_found_by_any_spelling() {
+        let sql = b"SELECT @a := 1, @`B``c`, @'d', @@sql_mode, @A";
+        let names = user_variables_of(sql, SqlMode::default());
+        assert_eq!(names, ["a", "b`c", "d"]);
+    }
+}

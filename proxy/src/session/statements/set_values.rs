@@ -1,0 +1,105 @@
+//! Values of SET that not any server can tell: of tables, of the session, of sequences and locks. They are planned as the
+//! query that they are.
+
+use crate::{
+    cluster::schema::quoted,
+    error::{SqlError, failure::Failure},
+    execute::{answer::Protocol, statement::Statement},
+    session::Session,
+};
+use shardline_backend::state::SqlLiteral;
+use shardline_router::{called::is_plain_value, plan::Assignment};
+use shardline_wire::connection::Overflow;
+use std::time::Instant;
+
+/// An OK packet or an error is no longer.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+impl Session {
+    /// Makes the assignments of a SET. As on a server, all values are there before anything is set.
+    pub(crate) async fn set(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
+        let (mut plain, mut values, mut names) = (assignments.to_vec(), Vec::new(), Vec::new());
+        for assignment in &mut plain {
+            if let Assignment::UserVariable { value, .. } | Assignment::Session { value, .. } =
+                assignment
+                && !is_plain_value(
+                    value.as_bytes(),
+                    self.exec.mode,
+                    self.exec.state.database(),
+                    &self.exec.catalog(),
+                )
+            {
+                let name = format!("_shardline_value_{}", names.len());
+                values.push(std::mem::replace(value, format!("@{name}")));
+                names.push(name);
+            }
+        }
+        match assignments {
+            _ if values.is_empty() => self.set_plain(assignments).await,
+            [Assignment::UserVariable { name, .. }] => {
+                self.assign_by_query(&values, std::slice::from_ref(name)).await
+            }
+            _ => {
+                self.assign_by_query(&values, &names).await?;
+                let set = self.set_plain(&plain).await;
+                for name in &names {
+                    // No limit is in the way of a NULL.
+                    let _ = self.exec.state.set_user_variable(name, SqlLiteral::null());
+                }
+                set
+            }
+        }
+    }
+
+    async fn assign_by_query(
+        &mut self,
+        values: &[String],
+        names: &[String],
+    ) -> Result<(), Failure> {
+        let names: Vec<String> = names.iter().map(|name| format!("@{}", quoted(name))).collect();
+        let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
+        let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values.found_rows);
+        let held =
+            Box::pin(self.held(sql.as_bytes(), Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop))
+                .await;
+        self.exec.observed.counts_as(&observed);
+        self.exec.values.found_rows = found_rows;
+        held.map(drop).map_err(Failure::from)
+    }
+
+    /// Runs a statement under other values, which are put back however it ends.
+    pub(super) async fn set_for(
+        &mut self,
+        assignments: &[Assignment],
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
+        let (before, mode, settings) =
+            (self.exec.state.clone(), self.exec.mode, self.exec.settings.clone());
+        let done = match self.set(assignments).await {
+            // A server has read the whole text by then.
+            Ok(()) if self.exec.mode != mode => Err(SqlError::not_supported(
+                "SET STATEMENT sets an sql_mode by which the statement behind it is read in another way",
+                "SET SESSION sql_mode before the statement and put it back after it",
+            )
+            .into()),
+            Ok(()) => {
+ self.exec.tracked.clear();
+ Box::pin(self.statement(statement, None, Instant::now())).await
+}
+            Err(failure) => Err(failure),
+        };
+        for assignment in assignments {
+            let Assignment::Session { name, .. } = assignment else { continue };
+            match before.variable(name) {
+                Some(value) => {
+                    // It was there before, so there is room for it.
+                    let _ = self.exec.state.set_variable(name, value.clone());
+                }
+                None => self.exec.state.set_variable_default(name),
+            }
+        }
+        self.exec.mode = mode;
+        self.keep_settings(settings);
+        done
+    }
+}

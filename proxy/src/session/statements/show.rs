@@ -1,0 +1,467 @@
+//! SHOW statements about the cluster as one server, and EXPLAIN SHARDING.
+
+use super::ddl;
+use crate::{
+    cluster::{peers::PEER_USER, registry, schema::quoted, sessions::is_question},
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
+    execute::{
+        Position,
+        answer::{Protocol, Table, like},
+        diagnostics::Level,
+        settings::{Settings, is_hidden_database},
+    },
+    session::Session,
+};
+use shardline_backend::{TextLimits, TextResult};
+use shardline_model::{catalog::Catalog, rights::Privileges};
+use shardline_router::{
+    clause,
+    expand::{self, Reading},
+    plan::{Compute, Fetch, Plan, SessionList, ShardSql, ShardStatement, TableName, Target},
+    refusal::OF_VIEW,
+    router::{Router, Scratch},
+    search::Expansion,
+    template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
+    view::SessionView,
+};
+use shardline_wire::value::ColumnType;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+/// Status variables that are a place in one shard's binlog.
+const ONE_SHARDS_PLACE: &str = "binlog\\_snapshot\\_%";
+/// ER_UNKNOWN_ERROR, for what has no number of its own.
+const LEFT_OUT: u16 = 1105;
+/// Characters of a statement in SHOW PROCESSLIST without FULL.
+const INFO_CHARS_MAX: usize = 100;
+
+/// The answer to SHOW PROCESSLIST, and with one more column that to SHOW SESSIONS.
+pub(super) fn processlist_table(sessions: &[registry::SessionView], list: SessionList) -> Table {
+    let names =
+        ["Id", "User", "Host", "db", "Command", "Time", "State", "Info", "Progress", "Pinned_by"];
+    let with_pins = list == SessionList::Sessions;
+    let names = &names[..names.len() - usize::from(!with_pins)];
+    let full = list != SessionList::Processes { full: false };
+    let info = if full { ColumnType::LongBlob } else { ColumnType::VarString };
+    let mut table = Table::of_text(names)
+        .with_kind(0, ColumnType::LongLong, false)
+        .with_kind(5, ColumnType::Long, false)
+        .with_kind(7, info, false)
+        .with_kind(8, ColumnType::Double, false);
+    for session in sessions {
+        let info = (!session.statement.is_empty()).then(|| {
+            let text = String::from_utf8_lossy(&session.statement);
+            let chars_max = if full { usize::MAX } else { INFO_CHARS_MAX };
+            text.chars().take(chars_max).collect::<String>()
+        });
+        let row = [
+            Some(session.id.to_string()),
+            Some(session.user.clone()),
+            Some(session.host.clone()),
+            session.database.clone(),
+            Some(session.command.clone().into_owned()),
+            Some(session.elapsed.as_secs().to_string()),
+            Some(session.state.clone().into_owned()),
+            info,
+            Some("0.000".to_owned()),
+            session.pinned_by.clone(),
+        ];
+        table.push(row.into_iter().take(names.len()));
+    }
+    table
+}
+
+impl Session {
+    pub(super) fn databases_table(&self, pattern: Option<&str>) -> Table {
+        let name = match pattern {
+            Some(pattern) => format!("Database ({pattern})"),
+            None => "Database".to_owned(),
+        };
+        let catalog = self.exec.catalog();
+        let system = ["information_schema", "mysql", "performance_schema", "sys"];
+        let mut names: Vec<&str> = catalog.databases.keys().map(String::as_str).collect();
+        names.extend(system.iter().filter(|name| !catalog.databases.contains_key(**name)));
+        names.sort_unstable();
+        let mut table = Table::of_text(&[&name]);
+        let rights = self.rights(&catalog);
+        let sees = |name: &str| {
+            rights.everywhere().has(Privileges::SHOW_DATABASES)
+                || name == "information_schema"
+                || rights.reaches(name)
+        };
+        for name in names {
+            let shown = pattern.is_none_or(|pattern| like(pattern, name));
+            if shown && sees(name) && !is_hidden_database(name) {
+                table.push([Some(name.to_owned())]);
+            }
+        }
+        table
+    }
+
+    /// SHOW PROCESSLIST and SHOW SESSIONS: those of all proxies. Another proxy is told of those of this one.
+    pub(crate) async fn show_sessions(
+        &mut self,
+        list: SessionList,
+        protocol: Protocol,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let sessions = self.sessions_shown().await?;
+        self.exec.answer_table(&processlist_table(&sessions, list), protocol, position)
+    }
+
+    /// The sessions that this one may see.
+    pub(super) async fn sessions_shown(&mut self) -> Result<Vec<registry::SessionView>, Failure> {
+        let mut sessions = self.exec.shared.sessions_here();
+        if self.user != PEER_USER {
+            let shared = self.exec.shared.clone();
+            let (elsewhere, missing) = self.exec.watched(shared.sessions_elsewhere()).await?;
+            sessions.extend(elsewhere);
+            sessions.retain(|session| !is_question(session));
+            sessions.sort_by_key(|session| session.id);
+            for reason in missing {
+                self.exec.diagnostics.push(Level::Warning, LEFT_OUT, reason);
+            }
+            if !self.may(Privileges::PROCESS) {
+                sessions.retain(|session| session.user == self.user);
+            }
+        }
+        Ok(sessions)
+    }
+
+    pub(super) fn shards_table(&self) -> Table {
+        let names =
+            ["Shard", "Address", "State", "In_use", "Idle", "Waiting", "Connections_max", "Reason"];
+        let mut table = Table::of_text(&names);
+        for column in 3..7 {
+            table = table.with_integer(column);
+        }
+        for pool in self.exec.shared.pools.status() {
+            let state = if pool.down.is_some() { "down" } else { "up" };
+            table.push([
+                Some(pool.name.to_string()),
+                Some(pool.address.to_string()),
+                Some(state.to_owned()),
+                Some(pool.in_use.to_string()),
+                Some(pool.idle.to_string()),
+                Some(pool.waiting.to_string()),
+                Some(pool.connections_max.to_string()),
+                pool.down.map(|reason| reason.to_string()),
+            ]);
+        }
+        table
+    }
+
+    /// Asks any shard that answers.
+    pub(crate) async fn ask_any(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
+        let catalog = self.exec.catalog();
+        let mut last = Err(SqlError::no_shards().into());
+        for shard in self.shards_for(sql, &catalog) {
+            let mut connection = match self.exec.connection(shard).await {
+                Ok(connection) => connection,
+                Err(Failure::Sql(error)) if error.is_unreachable_shard() => {
+                    last = Err(error.into());
+                    continue;
+                }
+                Err(failure) => return Err(failure),
+            };
+            let asked = async {
+                connection.apply(&self.exec.state).await?;
+                Ok::<_, BackendFailure>(connection.query_rows(sql, TextLimits::default()).await?)
+            };
+            let asked = asked.await;
+            return self.exec.put_back(connection, asked).await;
+        }
+        last
+    }
+
+    /// SHOW STATUS of a shard, with what this proxy knows better.
+    pub(super) async fn show_status(
+        &mut self,
+        pattern: Option<&str>,
+        sql: &[u8],
+        protocol: Protocol,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let result = self.ask_any(sql).await?;
+        let own = self.own_status();
+        let mut table = Table { columns: result.columns, rows: Vec::new() };
+        let mut seen = Vec::new();
+        for row in result.rows {
+            let name = row.first().cloned().flatten().unwrap_or_default();
+            let name = String::from_utf8_lossy(&name).into_owned();
+            if like(ONE_SHARDS_PLACE, &name) {
+                continue;
+            }
+            let value = match own.iter().find(|(own, _)| own.eq_ignore_ascii_case(&name)) {
+                Some((_, value)) => Some(value.clone().into_bytes()),
+                None => row.get(1).cloned().flatten().map(|value| value.to_vec()),
+            };
+            seen.push(name.to_ascii_lowercase());
+            table.rows.push(vec![Some(name.into_bytes()), value]);
+        }
+        for (name, value) in own {
+            let wanted = pattern.is_none_or(|pattern| like(pattern, name));
+            if wanted && !seen.contains(&name.to_ascii_lowercase()) {
+                table.push([Some(name.to_owned()), Some(value)]);
+            }
+        }
+        self.exec.answer_table(&table, protocol, position)
+    }
+
+    /// Shardline's own variables; `global`: as new sessions begin with them.
+    pub(super) fn variables_table(&self, global: bool, pattern: &str) -> Table {
+        let mut table = Table::of_text(&["Variable_name", "Value"]);
+        let usual = Settings::new(&self.exec.shared.config);
+        let settings = if global { &usual } else { &self.exec.settings };
+        for (name, value) in settings.variables(self.exec.shared.self_checks.share()) {
+            if like(pattern, name) {
+                table.push([Some(name.to_owned()), Some(value)]);
+            }
+        }
+        table
+    }
+
+    /// Status variables that this proxy knows better than any server.
+    pub(super) fn own_status(&self) -> Vec<(&'static str, String)> {
+        let registry = &self.exec.shared.registry;
+        let running = registry.running();
+        let questions = self.exec.shared.metrics.questions().to_string();
+        let tls = self.exec.client.connection.stream().tls_details();
+        let (version, cipher) = tls.unwrap_or_default();
+        let audited = self.exec.shared.distributed.findings.counts();
+        let checks = &self.exec.shared.self_checks;
+        let counted = |count: &AtomicU64| count.load(Ordering::Relaxed).to_string();
+        vec![
+            ("Connections", registry.opened().to_string()),
+            ("Prepared_stmt_count", "0".to_owned()),
+            ("Queries", questions.clone()),
+            ("Shardline_audit_agreed", audited.agreed.to_string()),
+            ("Shardline_audit_open", audited.open.to_string()),
+            ("Shardline_audit_unknown", audited.unknown.to_string()),
+            ("Shardline_audit_violations", audited.violations.to_string()),
+            ("Shardline_self_checks", counted(&checks.checked)),
+            ("Shardline_self_check_differences", counted(&checks.different)),
+            ("Questions", questions),
+            ("Ssl_cipher", cipher),
+            ("Ssl_version", version),
+            ("Threads_connected", registry.connected().to_string()),
+            ("Threads_running", running.to_string()),
+            ("Uptime", registry.uptime().as_secs().to_string()),
+        ]
+    }
+
+    /// SHOW CREATE TABLE: a shard's answer with the sharding clause.
+    pub(super) async fn show_create_table(
+        &mut self,
+        name: &TableName,
+        protocol: Protocol,
+        position: Position,
+    ) -> Result<(), Failure> {
+        let catalog = self.exec.catalog();
+        let sql = format!("SHOW CREATE TABLE {}.{}", quoted(&name.database), quoted(&name.table));
+        let result = self.ask_any(sql.as_bytes()).await?;
+        let shown = catalog
+            .table(&name.database, &name.table)
+            .filter(|table| !table.is_view() && !self.exec.temporary.has(name));
+        let clause =
+            shown.and_then(|table| shardline_router::clause::of_table::clause_of(table, &catalog));
+        let indexes = shown.into_iter().flat_map(|table| catalog.keys_over_shards(table.id));
+        let keys: Vec<_> = indexes.map(|index| index.key()).collect();
+        let mut table = Table { columns: result.columns, rows: Vec::new() };
+        for row in result.rows {
+            let mut row: Vec<_> =
+                row.into_iter().map(|value| value.map(|value| value.to_vec())).collect();
+            if let (Some(clause), Some(Some(text))) = (&clause, row.get_mut(1)) {
+                let carrier = clause::carrier(clause, &name.database);
+                *text = with_carrier(text, &carrier);
+                if let (false, Ok(shown)) = (keys.is_empty(), std::str::from_utf8(text)) {
+                    *text = ddl::unique::shown(shown, &keys).into_bytes();
+                }
+            }
+            table.rows.push(row);
+        }
+        self.show_view_definer(name, &mut table);
+        self.exec.answer_table(&table, protocol, position)
+    }
+
+    /// What the session says of how statements are read.
+    pub(crate) fn view(&self) -> SessionView<'_> {
+        SessionView {
+            database: self.exec.state.database(),
+            sql_mode: self.exec.mode,
+            allow_explicit_ids: self.exec.settings.allow_explicit_ids,
+        }
+    }
+}
+
+/// A statement's plan without running it: numbers of a sequence are made up.
+pub(crate) fn plan_alone(
+    template: &Template,
+    sql: &[u8],
+    literals: &[LiteralSpan],
+    catalog: &Catalog,
+    session: &SessionValues,
+) -> Result<Plan, SqlError> {
+    let mut ids = None;
+    loop {
+        let ids_now = ids.clone();
+        let input = BindInput { sql, literals, params: None, session, catalog, ids: ids_now };
+        match template.bind(&input) {
+            Ok(plan) => return Ok(plan),
+            Err(BindError::NeedsIds { count, .. }) if ids.is_none() => {
+                ids = Some(1..count.saturating_add(1));
+            }
+            Err(BindError::Refused(refusal)) => return Ok(Plan::Refuse(refusal)),
+            Err(error @ BindError::NeedsIds { .. }) => {
+                return Err(SqlError::internal(error.to_string()));
+            }
+        }
+    }
+}
+
+/// What would be done with a statement.
+#[derive(Debug, Default)]
+pub(crate) struct Explained {
+    /// Line by line.
+    pub(crate) lines: Vec<String>,
+    /// What shards would be sent first.
+    pub(crate) parts: Vec<ShardStatement>,
+    /// The tables whose rows would be brought to one server.
+    pub(super) fetches: Vec<Fetch>,
+}
+
+impl Explained {
+    fn add(&mut self, inner: Explained) {
+        self.lines.extend(inner.lines.into_iter().map(|line| format!("  {line}")));
+        self.parts.extend(inner.parts);
+        self.fetches.extend(inner.fetches);
+    }
+}
+
+/// The plan of a statement.
+pub(crate) fn explained(
+    router: &Router,
+    sql: &[u8],
+    view: &SessionView<'_>,
+    catalog: &Arc<Catalog>,
+    session: &SessionValues,
+) -> Result<Explained, SqlError> {
+    let mut scratch = Scratch::new();
+    let template = router.prepare(sql, view, catalog, &mut scratch);
+    if template.as_ref().is_err_and(|refusal| refusal.code == OF_VIEW) {
+        let (database, mode) = (view.database, view.sql_mode);
+        let reading = Reading { database, mode, utf8: true, catalog };
+        let text = expand::views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
+        return explained(router, &text, view, catalog, session);
+    }
+    if let Some(expansion) =
+        template.is_err().then(|| Expansion::of(sql, None, view, catalog)).flatten()
+    {
+        let mut plan =
+            explained(router, &expansion.expanded(std::iter::empty()), view, catalog, session)?;
+        plan.lines.insert(
+            0,
+            format!("first the words of: {}", String::from_utf8_lossy(&expansion.query)),
+        );
+        return Ok(plan);
+    }
+    let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
+    let plan = plan_alone(&template, sql, scratch.literals(), catalog, session)?;
+    let first = match &plan {
+        Plan::Compute(compute) => &compute.first[..],
+        _ => &[],
+    };
+    if first.is_empty() {
+        let mut lines: Vec<String> = plan.describe(catalog).lines().map(str::to_owned).collect();
+        let literals = scratch.literals();
+        let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
+        let lookup = template.lookup(&input).filter(|_| matches!(plan, Plan::Scatter(_)));
+        if let Some(lookup) = lookup {
+            lines.push(format!(
+                "  outside transactions only shards that global index {} names:",
+                lookup.index
+            ));
+            let asked = lookup.parts.iter();
+            let asked = asked
+                .map(|part| (catalog.shard_name(part.shard), String::from_utf8_lossy(&part.sql)));
+            lines.extend(asked.map(|(shard, sql)| format!("    {shard}: {sql}")));
+        }
+        let parts = parts(&plan, sql, catalog);
+        let fetches = if let Plan::Compute(compute) = plan { compute.fetches } else { Vec::new() };
+        return Ok(Explained { lines, parts, fetches });
+    }
+    // As a number each is planned as its value will be.
+    let (mut all, mut text, mut copied) = (Explained::default(), Vec::new(), 0);
+    for place in first {
+        let place = &place.text;
+        let inner = sql.get(place.start + 1..place.end - 1).unwrap_or_default();
+        all.lines.push(format!("first {}", String::from_utf8_lossy(inner)));
+        all.add(explained(router, inner, view, catalog, session)?);
+        text.extend_from_slice(&sql[copied..place.start]);
+        text.extend_from_slice(b" (0) ");
+        copied = place.end;
+    }
+    text.extend_from_slice(&sql[copied..]);
+    all.lines.push("then, with 0 for what was found".into());
+    all.add(explained(router, &text, view, catalog, session)?);
+    Ok(all)
+}
+
+/// What shards are sent for a plan, but for what depends on rows.
+fn parts(plan: &Plan, sql: &[u8], catalog: &Catalog) -> Vec<ShardStatement> {
+    match plan {
+        Plan::Single(single) => {
+            let shard = match single.target {
+                Target::Shard(shard) => Some(shard),
+                Target::Any => catalog.shard_ids().first().copied(),
+            };
+            let sql = match &single.sql {
+                ShardSql::Unchanged => sql.to_vec(),
+                ShardSql::Edited { sql, .. } => sql.clone(),
+            };
+            shard.map(|shard| ShardStatement { shard, sql }).into_iter().collect()
+        }
+        Plan::Scatter(scatter) => scatter.parts.clone(),
+        Plan::Write(write) => write.statements().cloned().collect(),
+        Plan::Compute(compute) => brought(compute),
+        Plan::Rehearse(rehearsal) => brought(&rehearsal.compute),
+        Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => Vec::new(),
+    }
+}
+
+fn brought(compute: &Compute) -> Vec<ShardStatement> {
+    let groups = compute.groups.iter().flat_map(|groups| &groups.scatter.parts);
+    compute.fetches.iter().flat_map(|fetch| &fetch.parts).chain(groups).cloned().collect()
+}
+
+/// Puts the clause at the end of the `) ENGINE=` line, before what follows (PARTITION BY).
+fn with_carrier(create: &[u8], carrier: &str) -> Vec<u8> {
+    const LINE: &[u8] = b"\n) ";
+    let start = memchr::memmem::rfind(create, b"\n) ENGINE=")
+        .or_else(|| memchr::memmem::rfind(create, LINE))
+        .map_or(create.len(), |at| at + 1);
+    let end = memchr::memchr(b'\n', &create[start..]).map_or(create.len(), |at| start + at);
+    let mut text = create[..end].to_vec();
+    text.push(b' ');
+    text.extend_from_slice(carrier.as_bytes());
+    text.extend_from_slice(&create[end..]);
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_clause_stands_on_the_engine_line() {
+        let create = b"CREATE TABLE `t` (\n  `a` int\n) ENGINE=InnoDB\n PARTITION BY HASH (`a`)";
+        let text = with_carrier(create, "/*!999999 X */");
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains(") ENGINE=InnoDB /*!999999 X */\n PARTITION"));
+    }
+}

@@ -1,0 +1,82 @@
+//! `information_schema` as one server's. A query that any one shard answers would see that shard's figures there, and what
+//! Shardline keeps for itself. Some of its tables stand for derived ones, which servers merge into the query: without
+//! Shardline's own schema and tables, with the figures of all shards, with keys that are unique over all shards, with the
+//! cluster's sessions.
+
+mod named;
+mod stand_in;
+
+use super::table_status::{Merged, counts};
+use crate::{error::failure::Failure, session::Session};
+use named::Query;
+use shardline_router::plan::{ShardSql, Single, Target};
+use stand_in::{FIGURES, PARTITIONS, PROCESSLIST, StandIn, TABLES, name_of};
+
+/// What every shard tells of the rows of TABLES or PARTITIONS, as SHOW TABLE STATUS calls it. The session's own limit is for its answers.
+fn status_of(table: &str) -> String {
+    let (next, kind) = match table {
+        TABLES => ("AUTO_INCREMENT", "TABLE_TYPE = 'BASE TABLE' AND"),
+        _ => ("NULL", ""),
+    };
+    format!(
+        "SELECT CONCAT(TABLE_SCHEMA, 0x00, {}) AS Name, TABLE_ROWS AS `Rows`, AVG_ROW_LENGTH AS Avg_row_length, \
+         DATA_LENGTH AS Data_length, INDEX_LENGTH AS Index_length, DATA_FREE AS Data_free, {next} AS Auto_increment, \
+         UPDATE_TIME AS Update_time FROM information_schema.{table} AS t WHERE {kind} TABLE_SCHEMA NOT IN \
+         ('information_schema', 'mysql', 'performance_schema', 'sys', '_shardline') LIMIT 18446744073709551615",
+        name_of(table)
+    )
+}
+
+impl Session {
+    /// Whether a plan may need another text; most do not.
+    pub(crate) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
+        single.target == Target::Any && named::is_mentioned(sql, self.exec.state.database())
+    }
+
+    /// A plan for any one shard, with the text to send instead; None when nothing in it is to be replaced.
+    pub(crate) async fn as_one_server(
+        &mut self,
+        single: &Single,
+        sql: &[u8],
+    ) -> Result<Option<Single>, Failure> {
+        let (sql, keeps_parameters) = match &single.sql {
+            ShardSql::Unchanged => (sql, true),
+            ShardSql::Edited { sql, keeps_parameters } => (sql.as_slice(), *keeps_parameters),
+        };
+        let Some(query) = Query::read(sql, &self.view()) else { return Ok(None) };
+        let catalog = self.exec.catalog();
+        let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
+        let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
+        let mut texts = Vec::new();
+        for table in query.tables() {
+            let (figures, sessions) = &match table {
+                TABLES | PARTITIONS if has_figures => (self.figures(table).await?, Vec::new()),
+                PROCESSLIST => (Vec::new(), self.sessions_shown().await?),
+                _ => Default::default(),
+            };
+            let stand_in =
+                StandIn { query: &query, catalog: &catalog, figures, sessions, status, mariadb };
+            let asked = format!("SELECT * FROM information_schema.{table} LIMIT 0");
+            let columns = self.ask_any(asked.as_bytes()).await?.columns;
+            let columns = columns.iter().map(|one| String::from_utf8_lossy(&one.name).into_owned());
+            texts.push((table, stand_in.text(table, &columns.collect::<Vec<_>>())));
+        }
+        let sql = query.with(&texts);
+        Ok(Some(Single { sql: ShardSql::Edited { sql, keeps_parameters }, ..single.clone() }))
+    }
+
+    /// What all shards together tell of each table or partition: its schema and name with a zero between them, then [`FIGURES`].
+    async fn figures(&mut self, of: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
+        let catalog = self.exec.catalog();
+        let mut merged = Merged::default();
+        for shard in catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)) {
+            let told = self.exec.ask_shard(shard, &status_of(of)).await?;
+            merged.add(told, &|name| {
+                let mut names = name.split('\0');
+                let [database, table] = [(); 2].map(|()| names.next().unwrap_or_default());
+                counts(&catalog, database, table, shard)
+            });
+        }
+        Ok(merged.table().rows)
+    }
+}

@@ -1,0 +1,210 @@
+//! Temporary tables. They are on a connection to one shard that the session keeps, and the session's statements
+//! are planned as if they were single tables there: a catalog of its own lies over that of the cluster. When the
+//! connection breaks the session ends, as it would on that server.
+
+use crate::{
+    cluster::schema::{self, TextRow, full_name},
+    error::{SqlError, failure::Failure},
+    execute::{
+        Position,
+        answer::Protocol,
+        statement::Statement,
+        transaction::temporary::{OWN, TABLES_MAX},
+    },
+    session::Session,
+};
+use shardline_model::{
+    catalog::{Table, TableKind},
+    id::TableId,
+};
+use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
+use shardline_wire::OkPacket;
+use std::{sync::Arc, time::Instant};
+
+impl Session {
+    /// CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE.
+    pub(super) async fn temporary_table(
+        &mut self,
+        statement: &TemporaryTable,
+        text: &[u8],
+        position: Position,
+    ) -> Result<(), Failure> {
+        match statement {
+            TemporaryTable::Drop { tables, if_exists } => {
+                let missing = self.drop_temporary(tables).await?;
+                if !missing.is_empty() {
+                    self.unknown_tables(missing.iter(), *if_exists)?;
+                }
+            }
+            TemporaryTable::Create { table, or_replace, if_not_exists, filled, sql } => {
+                super::ddl::check_database(&table.database)?;
+                if self.exec.temporary.has(table) && !or_replace {
+                    self.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
+                } else if let Some(filled) = filled {
+                    return self.temporary_filled(table, filled, sql, text, position).await;
+                } else {
+                    self.make_temporary(table, sql).await?;
+                }
+            }
+        }
+        self.exec.values.row_count = 0;
+        self.answer_ok_at(position)
+    }
+
+    /// Makes a table, and looks what it has become.
+    async fn make_temporary(&mut self, table: &TableName, sql: &[u8]) -> Result<(), Failure> {
+        if self.exec.temporary.tables.len() >= TABLES_MAX {
+            let what = format!("more than {TABLES_MAX} temporary tables of one session");
+            return Err(SqlError::not_supported(what, "drop those that are not needed").into());
+        }
+        let home = self.exec.temporary_home().await?;
+        let made = self.exec.on_shard(home, sql).await;
+        if made.is_ok() {
+            self.learn_temporary(table).await?;
+        }
+        self.exec.release_temporary();
+        made.map(|_| ())
+    }
+
+    /// CREATE TEMPORARY TABLE .. SELECT. Where it is going to hide a table that the query may read, the rows wait in another one.
+    async fn temporary_filled(
+        &mut self,
+        table: &TableName,
+        filled: &Filled,
+        head: &[u8],
+        text: &[u8],
+        position: Position,
+    ) -> Result<(), Failure> {
+        let query = text.get(filled.query.clone()).unwrap_or_default();
+        if !self.exec.temporary.has(table)
+            && self.exec.catalog().table(&table.database, &table.table).is_none()
+        {
+            return self.fill_temporary(table, filled, head, query, position).await;
+        }
+        let aside = TableName {
+            table: format!("_shardline_rows_{}", self.exec.temporary.version),
+            ..table.clone()
+        };
+        let keep = [format!("CREATE TEMPORARY TABLE {} AS ", full_name(&aside)).as_bytes(), query]
+            .concat();
+        self.run_inside(&keep, Protocol::Text).await?;
+        let kept = format!("SELECT * FROM {}", full_name(&aside));
+        let made = self.fill_temporary(table, filled, head, kept.as_bytes(), position).await;
+        // The answer is told by now, and a session whose connection has broken ends.
+        let _ = self.drop_temporary(&[aside]).await;
+        made
+    }
+
+    async fn fill_temporary(
+        &mut self,
+        table: &TableName,
+        filled: &Filled,
+        head: &[u8],
+        query: &[u8],
+        position: Position,
+    ) -> Result<(), Failure> {
+        // Where the session's other temporary tables are, the query is understood.
+        self.exec.temporary_home().await?;
+        let catalog = self.exec.catalog_of(query);
+        let prepared = self.prepare_on_shard(query, &catalog).await;
+        drop(catalog);
+        let names = prepared.and_then(|prepared| Ok(super::ddl::names(&prepared)?));
+        let names = match names {
+            Ok(names) => names,
+            Err(failure) => {
+                self.exec.release_temporary();
+                return Err(failure);
+            }
+        };
+        let mut sql = head.to_vec();
+        super::ddl::without_rows(&mut sql, query);
+        self.make_temporary(table, &sql).await?;
+        let insert = super::ddl::insert(filled.filling, table, &names, query);
+        let statement = Statement::text(&insert, position);
+        let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;
+        if inserted.is_err() {
+            self.drop_temporary(std::slice::from_ref(table)).await?;
+        }
+        inserted
+    }
+
+    /// Drops those that are temporary; the others are given back.
+    pub(super) async fn drop_temporary(
+        &mut self,
+        tables: &[TableName],
+    ) -> Result<Vec<TableName>, Failure> {
+        let (own, others): (Vec<TableName>, Vec<TableName>) =
+            tables.iter().cloned().partition(|table| self.exec.temporary.has(table));
+        if let Some(home) = self.exec.temporary.home.filter(|_| !own.is_empty()) {
+            let names: Vec<String> = own.iter().map(full_name).collect();
+            let sql = format!("DROP TEMPORARY TABLE {}", names.join(","));
+            self.exec.on_shard(home, sql.as_bytes()).await?;
+            own.iter().for_each(|table| self.exec.temporary.forget(table));
+            self.exec.release_temporary();
+        }
+        Ok(others)
+    }
+
+    /// A schema change of a temporary table, by a statement that ordinary tables have too. What the server answers;
+    /// None when it is none.
+    pub(super) async fn change_temporary(
+        &mut self,
+        kind: &DdlKind,
+        sql: &[u8],
+    ) -> Result<Option<OkPacket>, Failure> {
+        let changed = match kind {
+            DdlKind::AlterTable { table, renamed } => {
+                vec![(table, renamed.as_ref().unwrap_or(table))]
+            }
+            DdlKind::TruncateTable { table } => vec![(table, table)],
+            DdlKind::RenameTables { pairs } => pairs.iter().map(|(old, new)| (old, new)).collect(),
+            _ => return Ok(None),
+        };
+        let Some(home) = self.exec.temporary.home else { return Ok(None) };
+        let own = changed.iter().filter(|(old, _)| self.exec.temporary.has(old)).count();
+        if own == 0 {
+            return Ok(None);
+        }
+        if own < changed.len() {
+            let what = "temporary tables and others are renamed by one statement";
+            return Err(SqlError::not_supported(what, "rename them one by one").into());
+        }
+        let answer = self.exec.on_shard(home, sql).await?;
+        for (old, new) in changed {
+            self.exec.temporary.forget(old);
+            self.learn_temporary(new).await?;
+        }
+        Ok(Some(answer))
+    }
+
+    /// Reads the definition of a table that was made or altered.
+    async fn learn_temporary(&mut self, table: &TableName) -> Result<(), Failure> {
+        let Some(home) = self.exec.temporary.home else { return Ok(()) };
+        let full = full_name(table);
+        let columns =
+            self.exec.ask_as_utf8(home, &format!("SHOW FULL COLUMNS FROM {full}")).await?;
+        let keys = self.exec.ask_as_utf8(home, &format!("SHOW INDEX FROM {full}")).await?;
+        let is_unique = |row: &TextRow| row.get(1).is_some_and(|not| not.as_deref() == Some("0"));
+        let keys = keys.into_iter().filter(is_unique).map(|row| only(&row, &[2, 4])).collect();
+        let columns = columns.iter().map(|row| only(row, &[0, 1, 2, 3, 5, 6])).collect();
+        let definition = schema::definition(columns, keys)
+            .ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+        self.exec.temporary.forget(table);
+        self.exec.temporary.tables.push(Arc::new(Table {
+            id: TableId(OWN | self.exec.temporary.version),
+            database: table.database.clone(),
+            name: table.table.clone(),
+            kind: TableKind::Single { shard: home },
+            columns: definition.columns,
+            unique_keys: definition.unique_keys,
+            auto_increment: definition.auto_increment,
+            view: None,
+            definer: None,
+        }));
+        Ok(())
+    }
+}
+
+fn only(row: &TextRow, places: &[usize]) -> TextRow {
+    places.iter().map(|place| row.get(*place).cloned().flatten()).collect()
+}

@@ -1,0 +1,271 @@
+//! Triggers: every shard has them, and runs them for the rows that clients change there. The account that makes them is the
+//! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
+
+use crate::{
+    cluster::{context::Shared, schema::quoted},
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
+use shardline_model::{
+    catalog::{Catalog, TableKind},
+    id::ShardId,
+};
+use shardline_router::{
+    called,
+    lexer::SqlMode,
+    plan::{LockedTable, TableName, TriggerStatement},
+    trigger::{guarded, plain},
+    utf8_literal,
+};
+use shardline_txn_driver::control::{ControlConnection, ControlError};
+
+/// Why a table with triggers is not spread anew.
+pub(super) const NOT_SPREAD: &str = "the table that its rows go to would have none";
+/// Seconds that a server may wait for statements on the table. None is there: the cluster's lock stands.
+const WAIT_S: u32 = 3;
+
+impl Session {
+    /// Makes or drops one on all shards, while nobody uses the table.
+    pub(super) async fn trigger_statement(
+        &mut self,
+        statement: &TriggerStatement,
+    ) -> Result<(), Failure> {
+        self.exec.commit_implicitly().await?;
+        if self.table_lock.is_some() {
+            let what = "the session has locked tables, and a trigger needs a lock of its own";
+            return Err(SqlError::not_supported(what, "UNLOCK TABLES first").into());
+        }
+        let catalog = self.exec.catalog();
+        if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
+            let what = format!("shard '{}' is getting the cluster's definitions", joining.name);
+            return Err(SqlError::not_supported(what, "send it again when it is there").into());
+        }
+        let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
+        match statement {
+            TriggerStatement::Create { name, table, if_not_exists, event, body, .. } => {
+                check(&catalog, statement, self.exec.mode)?;
+                calls_no_reader(name, body, self.exec.mode, &catalog)?;
+                drop(catalog);
+                let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
+                let (own, body) = (quoted(&name.table), guarded(body));
+                let create = format!("CREATE TRIGGER {condition}{own} {event} {body}");
+                let lock = LockedTable { name: table.clone(), writes: true };
+                self.lock_tables(&[lock], false, None).await?;
+                let made = self.make_trigger(&shards, name, &create, *if_not_exists).await;
+                self.unlock_tables().await?;
+                made
+            }
+            TriggerStatement::Drop { name, if_exists } => {
+                drop(catalog);
+                let full = format!("{}.{}", quoted(&name.database), quoted(&name.table));
+                for (number, shard) in shards.into_iter().enumerate() {
+                    // Where it was begun it is ended.
+                    let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
+                    self.exec
+                        .on_shard(shard, format!("DROP TRIGGER {condition}{full}").as_bytes())
+                        .await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn make_trigger(
+        &mut self,
+        shards: &[ShardId],
+        name: &TableName,
+        create: &str,
+        may_be_there: bool,
+    ) -> Result<(), Failure> {
+        for (done, shard) in shards.iter().enumerate() {
+            let error = match self.make_trigger_on(*shard, name, create).await {
+                Err(error) => error,
+                Ok(notes) => {
+                    // All say the same.
+                    for (number, text) in notes.into_iter().filter(|_| done == 0) {
+                        self.exec.tell_note(number, text);
+                    }
+                    continue;
+                }
+            };
+            // One that was there before must stay.
+            for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
+                let full = format!("{}.{}", quoted(&name.database), quoted(&name.table));
+                // What failed first is what the client is told.
+                let _ = self
+                    .exec
+                    .on_shard(*shard, format!("DROP TRIGGER IF EXISTS {full}").as_bytes())
+                    .await;
+            }
+            return Err(match error {
+                ControlError::Refused(error) => {
+                    let message = error.message.to_vec();
+                    SqlError::from_server(error.code, error.sql_state, message).into()
+                }
+                ControlError::Unreachable(reason) | ControlError::Lost(reason) => {
+                    SqlError::shard_unreachable(&self.exec.shard_name(*shard), &reason).into()
+                }
+            });
+        }
+        Ok(())
+    }
+
+    async fn make_trigger_on(
+        &self,
+        shard: ShardId,
+        name: &TableName,
+        create: &str,
+    ) -> Result<Vec<(u16, String)>, ControlError> {
+        let control = &self.exec.shared.distributed.control;
+        // It is not kept: these settings are for the trigger, which runs under them.
+        let mut connection: ControlConnection = control.new_connection(shard).await?;
+        let mode =
+            self.exec.state.variable("sql_mode").map_or("@@global.sql_mode", |mode| mode.as_str());
+        let settings = format!(
+            "SET NAMES utf8mb4 COLLATE {}, sql_mode = {mode}, lock_wait_timeout = {WAIT_S}",
+            match self.exec.state.names().collation() {
+                utf8 if utf8.starts_with("utf8mb4_") => utf8,
+                _ => "utf8mb4_general_ci",
+            }
+        );
+        connection.query(&settings).await?;
+        connection.query(&format!("USE {}", quoted(&name.database))).await?;
+        connection.query(create).await?;
+        let told = connection.query("SHOW WARNINGS").await?.rows.into_iter();
+        let text = |value: Option<bytes::Bytes>| {
+            value.map_or_else(String::new, |text| String::from_utf8_lossy(&text).into_owned())
+        };
+        let notes = told.filter_map(|mut row| {
+            let (message, number) = (text(row.pop()?), text(row.pop()?));
+            Some((number.parse().ok()?, message))
+        });
+        Ok(notes.collect())
+    }
+}
+
+/// SHOW TRIGGERS and SHOW CREATE TRIGGER, with the bodies as they were written.
+pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
+    for value in rows.iter_mut().flatten().flatten() {
+        if let Ok(text) = std::str::from_utf8(value) {
+            *value = plain(text).into_owned().into_bytes();
+        }
+    }
+}
+
+/// Refuses a trigger that would take rows to where they are not looked for, or copies apart.
+fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Result<(), SqlError> {
+    let TriggerStatement::Create { table, assigned, unsteady, body, .. } = statement else {
+        return Ok(());
+    };
+    let Some(found) = catalog.table(&table.database, &table.table) else {
+        return Err(SqlError::no_such_table(&table.database, &table.table));
+    };
+    let refuse = |why: String, hint: &str| Err(SqlError::not_supported(why, hint));
+    let name = &found.name;
+    if catalog.global_indexes_of(found.id).next().is_some() {
+        let why =
+            format!("'{name}' has a global index, and what changes its rows is done on copies");
+        return refuse(why, "drop the index, or let the application do it");
+    }
+    let stored = called::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
+    match (&found.kind, unsteady.as_deref().or(stored.then_some("a stored function"))) {
+        (TableKind::Sharded(sharding), _) => {
+            let keys = sharding.key_columns.iter().filter_map(|index| found.columns.get(*index));
+            let is_assigned = |key: &str| assigned.iter().any(|one| one.eq_ignore_ascii_case(key));
+            let mut keys = keys.map(|column| column.name.as_str());
+            match keys.find(|key| is_assigned(key)) {
+                Some(key) => refuse(
+                    format!("the trigger gives '{key}' a value, by which '{name}' is spread"),
+                    "let the application give it",
+                ),
+                None => Ok(()),
+            }
+        }
+        (TableKind::Broadcast, Some(function)) => refuse(
+            format!("every shard has '{name}', and {function} says something else on each"),
+            "let the application give the value",
+        ),
+        (TableKind::Broadcast, None) | (TableKind::Single { .. }, _) => Ok(()),
+    }
+}
+
+fn calls_no_reader(
+    name: &TableName,
+    body: &str,
+    mode: SqlMode,
+    catalog: &Catalog,
+) -> Result<(), SqlError> {
+    match called::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
+        true => Err(SqlError::not_supported(
+            format!(
+                "the trigger '{}' calls a function that reads tables, and would see those of one shard",
+                name.table
+            ),
+            "let a procedure do it, or the application",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Refuses where a trigger that is there calls a function that reads tables.
+pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), SqlError> {
+    let sql =
+        "SELECT trigger_schema, trigger_name, action_statement FROM information_schema.triggers";
+    let found = shared.distributed.control.query(shard, sql).await;
+    let found = found
+        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
+    found.rows.iter().try_for_each(|row| {
+        let [database, table, body] = [0, 1, 2].map(|index| {
+            let value = row.get(index).and_then(|value| value.as_deref());
+            String::from_utf8_lossy(value.unwrap_or_default()).into_owned()
+        });
+        calls_no_reader(
+            &TableName { database, table },
+            &body,
+            SqlMode::default(),
+            &shared.meta.catalog(),
+        )
+    })
+}
+
+/// Refuses something, with the reason, where one of these tables has a trigger.
+pub(crate) async fn check_none(
+    shared: &Shared,
+    shard: ShardId,
+    tables: &[&TableName],
+    why: &str,
+) -> Result<(), SqlError> {
+    let one = |table: &&TableName| {
+        let (database, name) = (utf8_literal(&table.database), utf8_literal(&table.table));
+        format!("(event_object_schema = {database} AND event_object_table = {name})")
+    };
+    let tables: Vec<String> = tables.iter().map(one).collect();
+    let sql = format!(
+        "SELECT trigger_name, event_object_table FROM information_schema.triggers WHERE {} LIMIT 1",
+        tables.join(" OR ")
+    );
+    let found = shared.distributed.control.query(shard, &sql).await;
+    let found = found
+        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))?;
+    let Some(row) = found.rows.first() else { return Ok(()) };
+    let name = |index: usize| {
+        let name = row.get(index).and_then(Option::as_ref);
+        name.map_or_else(String::new, |name| String::from_utf8_lossy(name).into_owned())
+    };
+    Err(SqlError::not_supported(
+        format!("'{}' has the trigger '{}': {why}", name(1), name(0)),
+        "drop the trigger meanwhile, or let the application do what it does",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn they_are_known_where_rows_are_undone_and_moved() {
+        assert!(
+            guarded("SET NEW.a = 1").starts_with(shardline_binlog::undo::definition::OF_CLIENTS)
+        );
+    }
+}
