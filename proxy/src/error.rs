@@ -353,19 +353,17 @@ impl SqlError {
 
     /// Not supported, with the reason and the way out.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        let refusal =
-            Refusal { code: number::NOT_SUPPORTED, reason: reason.into(), hint: hint.into() };
+        let refusal = Refusal::new(number::NOT_SUPPORTED, reason, hint);
         Self::refused(&refusal)
     }
 
     /// A row that no shard may have.
     pub fn no_owner(table: &str) -> Self {
-        Self::refused(&Refusal {
-            code: 1526,
-            reason: format!("Table '{table}' has no shard for the key of a row"),
-            hint: "add a range or a list of values (or DEFAULT) for it to the table's placement"
-                .into(),
-        })
+        Self::refused(&Refusal::new(
+            1526,
+            format!("Table '{table}' has no shard for the key of a row"),
+            "add a range or a list of values (or DEFAULT) for it to the table's placement",
+        ))
     }
 
     /// A table that is not in the catalog.

@@ -210,14 +210,14 @@ impl ProxyConfig {
             }
         };
         let mut capabilities = match self.local_infile {
-            true => wire.capabilities.with(Capabilities::LOCAL_FILES),
+            true => wire.capabilities.union(Capabilities::LOCAL_FILES),
             false => wire.capabilities,
         };
         if self.server_version.contains("MariaDB") {
-            capabilities = capabilities.with(Capabilities::BULK_OPERATIONS);
+            capabilities = capabilities.union(Capabilities::BULK_OPERATIONS);
         }
         if self.extended_metadata {
-            capabilities = capabilities.with(Capabilities::EXTENDED_METADATA);
+            capabilities = capabilities.union(Capabilities::EXTENDED_METADATA);
         }
         Ok(ServerConfig {
             capabilities,

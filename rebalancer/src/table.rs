@@ -9,6 +9,7 @@ use crate::{
     units::Membership,
     weights::{StoredValue, Weighed},
 };
+use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_binlog::{
     Row, Value,
     literal::name as quoted,
@@ -380,8 +381,7 @@ fn readable(literal: &str) -> String {
     let Some(digits) = digits.filter(|_| literal.starts_with('_')) else {
         return literal.to_owned();
     };
-    let byte = |place: usize| u8::from_str_radix(digits.get(place..place + 2)?, 16).ok();
-    let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte).collect();
+    let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok();
     match bytes.map(String::from_utf8) {
         Some(Ok(text)) if !text.chars().any(char::is_control) => format!("'{text}'"),
         Some(_) | None => literal.to_owned(),

@@ -17,7 +17,7 @@ use crate::{
     lexer::{Lexer, LiteralKind, LiteralSpan, SqlMode, TokenKind, literal::unquote},
     plan::{ListClauseUnit, RangeClauseUnit, Refusal, ShardingClause, TableName},
 };
-use shardline_model::key::Literal;
+use shardline_model::{key::Literal, sql::quote_standard_string};
 
 /// Most columns of a shard key.
 pub const KEY_COLUMNS_MAX: usize = 16;
@@ -302,7 +302,7 @@ fn text_literal(bytes: &[u8]) -> Option<String> {
     if text.contains('\\') || text.contains('\0') {
         return Some(format!("_utf8mb4 0x{}", render::hex(bytes)));
     }
-    Some(format!("'{}'", text.replace('\'', "''")))
+    Some(quote_standard_string(&text))
 }
 
 /// `2026-01-31 12:00:00` without quotes, as SHOW CREATE TABLE writes it after DATE or

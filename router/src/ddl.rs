@@ -82,11 +82,11 @@ fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
     if table.columns.len() == SEQUENCE_COLUMNS && columns.into_iter().eq(own.take(columns.len())) {
         return Ok(());
     }
-    Err(Refusal {
-        code: NOT_SEQUENCE,
-        reason: format!("'{}.{}' is not a SEQUENCE", name.database, name.table),
-        hint: "DROP TABLE drops tables".into(),
-    })
+    Err(Refusal::new(
+        NOT_SEQUENCE,
+        format!("'{}.{}' is not a SEQUENCE", name.database, name.table),
+        "DROP TABLE drops tables",
+    ))
 }
 
 /// How many columns a sequence has.

@@ -31,7 +31,7 @@ use change::Target;
 use references::Reference;
 use shardline_model::{
     catalog::{Catalog, Table},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use sqlparser::ast::Statement;
 use std::{ops::Range, sync::Arc};

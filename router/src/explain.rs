@@ -42,7 +42,7 @@ impl Plan {
                 write!(f, "session: of the rows of {show}, those with {condition}")
             }
             Self::Session(statement) => write!(f, "session: {statement:?}"),
-            Self::Refuse(refusal) => refusal.fmt(f),
+            Self::Rewrite(_, refusal) | Self::Refuse(refusal) => refusal.fmt(f),
         }
     }
 }

@@ -11,7 +11,8 @@ use shardline_model::{
     catalog::{ColocationGroup, Table},
     id::{ShardId, TableId},
     key::{Key, KeyPart, KeyType, KeyUse, Literal},
-    predicate::{self, quote_identifier},
+    predicate,
+    sql::quote_identifier,
 };
 use std::{borrow::Cow, ops::Range, sync::Arc};
 

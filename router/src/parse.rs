@@ -123,7 +123,7 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
     // A value that is not known, as that of a variable.
     let unknown = || Token::make_word("@", Some('`'));
     let piece = pieces.get(index)?;
-    if piece.marks.any(Marks::CALL) {
+    if piece.marks.intersects(Marks::CALL) {
         return Some((vec![unknown()], sequence::Call::at(pieces, index)?.pieces.end));
     }
     if piece.kind == TokenKind::LeftBrace {
@@ -132,7 +132,7 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
             pieces.is(index + 2, TokenKind::String) && pieces.is(index + 3, TokenKind::RightBrace);
         return is_value.then(|| (vec![unknown()], index + 4));
     }
-    if !piece.marks.any(Marks::RENAMED) {
+    if !piece.marks.intersects(Marks::RENAMED) {
         return None;
     }
     if pieces.is_any_word(index, SIDES) && pieces.is_word(index + 1, "FROM") {
@@ -354,7 +354,7 @@ fn word(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
     if is_qualified {
         return Some(Token::make_word(text, Some('`')));
     }
-    if !piece.marks.any(Marks::RENAMED) {
+    if !piece.marks.intersects(Marks::RENAMED) {
         return plain(text.to_owned());
     }
     if is("MOD") && ends_operand(pieces, index) {

@@ -88,7 +88,7 @@ impl<'a> Pieces<'a> {
             {
                 pieces.list[open].ordinal = pieces.list.len() as u32 + 1;
             }
-            pieces.marks = pieces.marks.and(piece.marks);
+            pieces.marks = pieces.marks.union(piece.marks);
             pieces.list.push(piece);
             index += length.max(1);
         }
@@ -120,12 +120,12 @@ impl<'a> Pieces<'a> {
 
     /// Whether piece `index` is a word with one of these marks.
     pub(crate) fn is_marked(&self, index: usize, marks: Marks) -> bool {
-        self.list.get(index).is_some_and(|piece| piece.marks.any(marks))
+        self.list.get(index).is_some_and(|piece| piece.marks.intersects(marks))
     }
 
     /// Whether any piece is.
     pub(crate) fn has_marked(&self, marks: Marks) -> bool {
-        self.marks.any(marks)
+        self.marks.intersects(marks)
     }
 
     pub(crate) fn text(&self, index: usize) -> &'a [u8] {

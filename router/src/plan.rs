@@ -44,6 +44,8 @@ pub enum Plan {
     Ddl(Ddl),
     /// Handled by the session.
     Session(SessionStatement),
+    /// To be rewritten and planned again. The refusal applies where that is not possible.
+    Rewrite(Rewrite, Refusal),
     /// Not run at all.
     Refuse(Refusal),
 }
@@ -234,6 +236,21 @@ pub struct Refusal {
     pub reason: String,
     /// What to do instead.
     pub hint: String,
+    /// The rewrite after which the statement could be planned.
+    pub(crate) rewrite: Option<Rewrite>,
+}
+
+/// How the session must rewrite a statement before it can be planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rewrite {
+    /// Inline the views that span shards: [`crate::expand`].
+    InlineViews,
+    /// Run the first search of `WITH QUERY EXPANSION`: [`crate::search::Expansion`].
+    ExpandSearch,
+    /// Replace parameter markers by their values, which the plan contains.
+    InlineParameters,
+    /// Convert the text to UTF-8, so that its names can be looked up.
+    ConvertNames,
 }
 
 /// A schema change. The sharding clauses are already taken out of `sql`.

@@ -1,17 +1,12 @@
 //! How refusals are worded: what and why, then what to do instead.
 
-use crate::{lexer::LexError, plan::Refusal};
+use crate::{
+    lexer::LexError,
+    plan::{Refusal, Rewrite},
+};
 
 /// ER_NOT_SUPPORTED_YET.
 pub const NOT_SUPPORTED: u16 = 1235;
-/// Of a statement that reads a view over several shards: [`crate::expand`] writes it out. No client is told this.
-pub const OF_VIEW: u16 = 1356;
-/// Of a search that needs an [`Expansion`](crate::search::Expansion) first. Nor is this told.
-pub const OF_SEARCH: u16 = 1191;
-/// Of a statement whose plan holds its values, so that they have to stand in its text in the place of parameters. Nor this.
-pub const OF_PARAMETERS: u16 = 1210;
-/// Of a statement that has to be brought to UTF-8 first, for its names.
-pub const OF_NAMES: u16 = 1300;
 /// ER_PARSE_ERROR.
 pub const PARSE_ERROR: u16 = 1064;
 /// ER_NO_DB_ERROR.
@@ -22,9 +17,27 @@ pub const NO_SUCH_TABLE: u16 = 1146;
 pub const EMPTY_QUERY: u16 = 1065;
 
 impl Refusal {
+    /// A refusal with a MySQL error number, its reason, and what to do instead.
+    pub fn new(code: u16, reason: impl Into<String>, hint: impl Into<String>) -> Self {
+        Self { code, reason: reason.into(), hint: hint.into(), rewrite: None }
+    }
+
+    /// Stops planning because the statement needs a rewrite. The router turns this into
+    /// [`Plan::Rewrite`](crate::plan::Plan::Rewrite).
+    pub(crate) fn unless(rewrite: Rewrite, reason: impl Into<String>, hint: &str) -> Self {
+        // The error for a caller that cannot rewrite.
+        let code = match rewrite {
+            Rewrite::InlineViews => 1356,
+            Rewrite::ExpandSearch => 1191,
+            Rewrite::InlineParameters => 1210,
+            Rewrite::ConvertNames => 1300,
+        };
+        Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }
+    }
+
     /// What this version cannot do.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { code: NOT_SUPPORTED, reason: reason.into(), hint: hint.into() }
+        Self::new(NOT_SUPPORTED, reason, hint)
     }
 
     /// Whether it is for the sake of several shards alone: one server may run it.
@@ -34,67 +47,61 @@ impl Refusal {
 
     /// A name is in a character set that is not understood: looked up in the catalog it would be another one.
     pub(crate) fn of_encoded_name() -> Self {
-        Self {
-            code: OF_NAMES,
-            reason: "a name has other characters than ASCII, and the session's character set is not UTF-8".into(),
-            hint: "SET NAMES utf8mb4, or use names in ASCII".into(),
-        }
+        Self::unless(
+            Rewrite::ConvertNames,
+            "a name has other characters than ASCII, and the session's character set is not UTF-8",
+            "SET NAMES utf8mb4, or use names in ASCII",
+        )
     }
 
     /// The catalog has no such table. A client sees this only if some server has one: otherwise it
     /// gets that server's own error.
     pub(crate) fn unknown_table(database: &str, table: &str) -> Self {
-        Self {
-            code: NO_SUCH_TABLE,
-            reason: format!("Table '{database}.{table}' doesn't exist"),
-            hint: format!(
+        Self::new(
+            NO_SUCH_TABLE,
+            format!("Table '{database}.{table}' doesn't exist"),
+            format!(
                 "if it was created directly on a shard, register it with CREATE DATABASE IF NOT EXISTS {}",
-                shardline_model::predicate::quote_identifier(database)
+                shardline_model::sql::quote_identifier(database)
             ),
-        }
+        )
     }
 
     /// A `?` stands where a value is needed for the plan.
     pub(crate) fn of_parameters() -> Self {
-        Self {
-            code: OF_PARAMETERS,
-            reason: "a parameter (?) stands in a statement that is not prepared".into(),
-            hint: "prepare it, or write the value into its text".into(),
-        }
+        Self::unless(
+            Rewrite::InlineParameters,
+            "a parameter (?) stands in a statement that is not prepared",
+            "prepare it, or write the value into its text",
+        )
     }
 
     /// The view's SELECT has to stand in the statement.
     pub(crate) fn of_view(database: &str, name: &str) -> Self {
-        Self {
-            code: OF_VIEW,
-            reason: format!(
-                "'{database}.{name}' is a view, and no shard has all rows of its tables"
-            ),
-            hint: "name the view's tables in the statement".into(),
-        }
+        Self::unless(
+            Rewrite::InlineViews,
+            format!("'{database}.{name}' is a view, and no shard has all rows of its tables"),
+            "name the view's tables in the statement",
+        )
     }
 
     /// Text that is no statement.
     pub fn syntax(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { code: PARSE_ERROR, reason: reason.into(), hint: hint.into() }
+        Self::new(PARSE_ERROR, reason, hint)
     }
 
     /// A name without a database in a session without one.
     pub fn no_database() -> Self {
-        Self {
-            code: NO_DATABASE,
-            reason: "No database selected".into(),
-            hint: "choose one with USE, or write database.table".into(),
-        }
+        Self::new(
+            NO_DATABASE,
+            "No database selected",
+            "choose one with USE, or write database.table",
+        )
     }
 
     /// A text without any token.
     pub fn empty() -> Self {
-        Self {
-            code: EMPTY_QUERY,
-            reason: "Query was empty".into(),
-            hint: "send a statement".into(),
-        }
+        Self::new(EMPTY_QUERY, "Query was empty", "send a statement")
     }
 }
 

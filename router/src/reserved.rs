@@ -97,11 +97,11 @@ pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
 pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
     let last = name.rsplit('.').next().unwrap_or(name);
     if !name.is_ascii() {
-        return Err(Refusal {
-            code: UNKNOWN_VARIABLE,
-            reason: format!("Unknown system variable '{name}'"),
-            hint: "SHOW VARIABLES lists those that there are".into(),
-        });
+        return Err(Refusal::new(
+            UNKNOWN_VARIABLE,
+            format!("Unknown system variable '{name}'"),
+            "SHOW VARIABLES lists those that there are",
+        ));
     }
     if last.eq_ignore_ascii_case("pseudo_thread_id") {
         return Err(Refusal::not_supported(

@@ -97,7 +97,7 @@ impl Need {
     pub fn needs_backend_role(&self) -> bool {
         match self {
             Self::BackendRole => true,
-            Self::Everywhere(privileges) => !privileges.is_none(),
+            Self::Everywhere(privileges) => !privileges.is_empty(),
             Self::Table { name, .. }
             | Self::BaseTable { name, .. }
             | Self::AnyOnTable { name }
@@ -113,7 +113,7 @@ impl Need {
     pub(crate) fn writes(&self, table: &Table) -> bool {
         let Self::Table { name, privileges } = self else { return false };
         (&name.database, &name.table) == (&table.database, &table.name)
-            && !privileges.without(Privileges::SELECT).is_none()
+            && !privileges.difference(Privileges::SELECT).is_empty()
     }
 }
 
@@ -318,21 +318,21 @@ impl Asked<'_> {
         let all = || 0..pieces.len();
         let mut privileges = Privileges::INSERT;
         if pieces.is_word(0, "REPLACE") {
-            privileges = privileges.with(Privileges::DELETE);
+            privileges = privileges.union(Privileges::DELETE);
         }
         if all().any(|index| pieces.are_words(index, &["ON", "DUPLICATE", "KEY"])) {
-            privileges = privileges.with(Privileges::UPDATE);
+            privileges = privileges.union(Privileges::UPDATE);
             // MariaDB asks for SELECT even if no column is read.
             if self.view.sql_mode.is_mariadb() {
-                privileges = privileges.with(Privileges::SELECT);
+                privileges = privileges.union(Privileges::SELECT);
             }
         }
         if all().any(|index| pieces.is_word(index, "RETURNING")) {
-            privileges = privileges.with(Privileges::SELECT);
+            privileges = privileges.union(Privileges::SELECT);
         }
         let Some(head) = read::head(pieces) else {
-            let all = Privileges::SELECT.with(Privileges::DELETE).with(Privileges::UPDATE);
-            return self.of_names(context, privileges.with(all));
+            let all = Privileges::SELECT.union(Privileges::DELETE).union(Privileges::UPDATE);
+            return self.of_names(context, privileges.union(all));
         };
         let table = head
             .database
@@ -340,7 +340,7 @@ impl Asked<'_> {
             .or(self.view.database)
             .and_then(|database| self.catalog.table(database, &head.table));
         if table.is_some_and(|table| indirect::update_reads_columns(pieces, table)) {
-            privileges = privileges.with(Privileges::SELECT);
+            privileges = privileges.union(Privileges::SELECT);
         }
         if let Some(database) = head.database.as_deref().or(self.view.database) {
             self.table(database, &head.table, privileges);
@@ -361,7 +361,7 @@ impl Asked<'_> {
     fn of_load(&mut self, context: &Context<'_>, tokens: &Tokens<'_>) {
         let replaces = (0..tokens.len()).any(|index| tokens.is_keyword(index, "REPLACE"));
         let written = match replaces {
-            true => Privileges::INSERT.with(Privileges::DELETE),
+            true => Privileges::INSERT.union(Privileges::DELETE),
             false => Privileges::INSERT,
         };
         let into = (0..tokens.len()).find(|index| {
@@ -389,7 +389,7 @@ impl Asked<'_> {
             Some((statement, facts, targets))
         });
         let Some((statement, facts, targets)) = understood else {
-            return self.of_names(context, written.with(Privileges::SELECT));
+            return self.of_names(context, written.union(Privileges::SELECT));
         };
         let pieces = context.pieces;
         let returns = (0..pieces.len()).any(|index| pieces.is_word(index, "RETURNING"));
@@ -397,7 +397,7 @@ impl Asked<'_> {
         for (index, instance) in facts.instances.iter().enumerate() {
             let read = if reads { Privileges::SELECT } else { Privileges::NONE };
             let privileges = match targets.contains(&index) {
-                true => written.with(read),
+                true => written.union(read),
                 false => read,
             };
             self.instance(context, instance, privileges);
@@ -470,11 +470,11 @@ impl Asked<'_> {
                 }
             }
             SessionStatement::LockTables { tables, .. } => {
-                let privileges = Privileges::LOCK_TABLES.with(Privileges::SELECT);
+                let privileges = Privileges::LOCK_TABLES.union(Privileges::SELECT);
                 tables.iter().for_each(|table| self.named(&table.name, privileges));
             }
             SessionStatement::MaintainTables { tables } => {
-                let privileges = Privileges::SELECT.with(Privileges::INSERT);
+                let privileges = Privileges::SELECT.union(Privileges::INSERT);
                 tables.iter().for_each(|table| self.named(table, privileges));
             }
             SessionStatement::ChecksumTables { tables } => {

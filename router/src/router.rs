@@ -93,7 +93,10 @@ impl Router {
         if let Some(template) = self.cache.get(sql, digest, &context) {
             return Ok(template);
         }
-        let (template, keep) = plan(sql, view, catalog, digest)?;
+        let (template, keep) = plan(sql, view, catalog, digest).or_else(|refusal| {
+            let Some(rewrite) = refusal.rewrite else { return Err(refusal) };
+            Ok((fixed(Plan::Rewrite(rewrite, refusal), Touches::default(), digest), false))
+        })?;
         let named = StatementDigest::new(&digest.text, view.database);
         let template = Arc::new(template.named(named));
         if keep {

@@ -6,16 +6,15 @@ use crate::{
     naming,
     parse::Pieces,
     places,
-    plan::Refusal,
+    plan::{Refusal, Rewrite},
     planner::{Context, functions, untold},
-    refusal::OF_SEARCH,
     splice::{Splicer, utf8_literal},
     view::SessionView,
 };
 use shardline_model::{
     catalog::{Catalog, Table},
     key::Literal,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -123,11 +122,11 @@ fn expanding(context: &Context<'_>) -> Option<(Match, Arc<Table>)> {
 /// Refuses to plan a statement that has one.
 pub(crate) fn check(context: &Context<'_>) -> Result<(), Refusal> {
     expanding(context).map_or(Ok(()), |_| {
-        Err(Refusal {
-            code: OF_SEARCH,
-            reason: "WITH QUERY EXPANSION would search each shard for other words".into(),
-            hint: "search twice".into(),
-        })
+        Err(Refusal::unless(
+            Rewrite::ExpandSearch,
+            "WITH QUERY EXPANSION would search each shard for other words",
+            "search twice",
+        ))
     })
 }
 
@@ -144,7 +143,7 @@ pub struct Expansion<'a> {
 }
 
 impl<'a> Expansion<'a> {
-    /// That of a statement which was refused with [`OF_SEARCH`], with these parameters.
+    /// That of a statement which was refused with [`Rewrite::ExpandSearch`], with these parameters.
     pub fn of(
         sql: &'a [u8],
         params: Option<&[Literal<'_>]>,

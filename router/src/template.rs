@@ -6,7 +6,9 @@ use crate::{
     conjunct::ValueRef,
     lexer::SqlMode,
     parse::Pieces,
-    plan::{Affected, InsertId, Lookup, Plan, Refusal, ShardStatement, Target, Traits, Write},
+    plan::{
+        Affected, InsertId, Lookup, Plan, Refusal, Rewrite, ShardStatement, Target, Traits, Write,
+    },
     planner::{
         self, Context, holds::Holds, insert::InsertForm, load::LoadForm, modify::ModifyForm,
         rehearse::RehearsalForm, select::ReadForm, session_call::SessionCall, strangers::Strangers,
@@ -205,7 +207,9 @@ impl Template {
             Plan::Compute(compute) => compute.statement.traits,
             Plan::Write(_) => Traits { writes: true, ..Traits::default() },
             Plan::Rehearse(rehearsal) => rehearsal.compute.statement.traits,
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => Traits::default(),
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
+                Traits::default()
+            }
         };
         let mode = SqlMode::default();
         let form = Form::Whole(plan, Touching::told(touches));
@@ -238,6 +242,13 @@ impl Template {
     pub(crate) fn waiting(mut self, waits: Waits) -> Self {
         self.holds.known = Some(waits).filter(|waits| !waits.is_empty());
         self
+    }
+
+    /// The contents of its plan, if that is a [`Plan::Rewrite`].
+    #[inline]
+    pub fn rewrite(&self) -> Option<(Rewrite, &Refusal)> {
+        let Form::Whole(Plan::Rewrite(rewrite, refusal), _) = &self.form else { return None };
+        Some((*rewrite, refusal))
     }
 
     /// Whether units of its tables are held, so that [`Template::waits`] may say something.

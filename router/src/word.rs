@@ -2,7 +2,11 @@
 //! here once; what it may be is remembered with its piece, so that a pass over the pieces
 //! compares texts only where that can succeed.
 
-use crate::{parse, planner::functions, planner::shape};
+use crate::{
+    parse,
+    planner::{functions, shape},
+};
+use bitflags::bitflags;
 use sqlparser::keywords::{ALL_KEYWORDS, ALL_KEYWORDS_INDEX, Keyword};
 use std::sync::LazyLock;
 
@@ -11,24 +15,16 @@ use std::sync::LazyLock;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks(u8);
 
-impl Marks {
-    /// A function or word that [`functions`] looks for.
-    pub(crate) const CALL: Self = Self(1);
-    /// A word with which a part starts that sqlparser must not see.
-    pub(crate) const SKIPPED: Self = Self(2);
-    /// A word that sqlparser must see as another.
-    pub(crate) const RENAMED: Self = Self(4);
-    /// A word with which a clause of a SELECT starts.
-    pub(crate) const CLAUSE: Self = Self(8);
-
-    /// Whether the two have a mark in common.
-    pub(crate) fn any(self, other: Self) -> bool {
-        self.0 & other.0 != 0
-    }
-
-    /// The marks of both.
-    pub(crate) fn and(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+bitflags! {
+    impl Marks: u8 {
+        /// A function or word that [`functions`] looks for.
+        const CALL = 1;
+        /// A word with which a part starts that sqlparser must not see.
+        const SKIPPED = 2;
+        /// A word that sqlparser must see as another.
+        const RENAMED = 4;
+        /// A word with which a clause of a SELECT starts.
+        const CLAUSE = 8;
     }
 }
 
@@ -74,7 +70,7 @@ impl Table {
         ] {
             for word in lists.iter().copied().flatten() {
                 let known = table.known(word);
-                known.marks = known.marks.and(mark);
+                known.marks = known.marks.union(mark);
             }
         }
         table

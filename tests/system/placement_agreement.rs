@@ -17,6 +17,7 @@ use shardline_model::{
     key::{Key, KeyPart, KeyType, KeyUse, Literal},
     placement::{ListMap, Placement, RangeUnit, SLOTS, Units, compare_keys, even_hash},
     predicate,
+    sql::quote_identifier,
 };
 use std::{
     cmp::Ordering,
@@ -340,8 +341,7 @@ async fn check_slots(connection: &mut Conn, table: &str, case: &Case, keys: &[Ke
 
 /// The server's order and equality are those of the canonical keys.
 async fn check_order(connection: &mut Conn, table: &str, case: &Case, keys: &[Key]) -> Result<()> {
-    let names: Vec<String> =
-        case.names().iter().map(|name| predicate::quote_identifier(name)).collect();
+    let names: Vec<String> = case.names().iter().map(|name| quote_identifier(name)).collect();
     let columns = names.join(", ");
     let ids: Vec<usize> =
         connection.query(format!("SELECT id FROM {table} ORDER BY {columns}")).await?;
@@ -474,7 +474,7 @@ async fn check_literals(
     keys: &[Key],
 ) -> Result<()> {
     let [key_type] = case.types.as_slice() else { return Ok(()) };
-    let name = predicate::quote_identifier(&case.names()[0]);
+    let name = quote_identifier(&case.names()[0]);
     let mut keys: Vec<Key> = keys[..PROBED].to_vec();
     connection.query_drop(format!("CREATE TABLE {table}p LIKE {table}")).await?;
     connection

@@ -28,7 +28,7 @@ struct Peer {
 
 impl Peer {
     async fn connect(options: ConnectOptions, without: Capabilities) -> Result<Self> {
-        let wanted = Capabilities::CLIENT.with(Capabilities::BULK_OPERATIONS).without(without);
+        let wanted = Capabilities::CLIENT.union(Capabilities::BULK_OPERATIONS).without(without);
         let database = Some("p".to_owned());
         let options = ConnectOptions { capabilities: wanted, database, ..options };
         Ok(Self { backend: client::connect(&options).await? })
@@ -256,7 +256,7 @@ async fn surplus_parameters_are_ignored() -> Result<()> {
         (cluster.clone(), Capabilities::NONE, &plain),
         (cluster, Capabilities::QUERY_ATTRIBUTES, &counted),
     ] {
-        let capabilities = Capabilities::CLIENT.with(with);
+        let capabilities = Capabilities::CLIENT.union(with);
         let options = ConnectOptions { capabilities, database: Some("p".to_owned()), ..options };
         let mut peer = Peer { backend: client::connect(&options).await? };
         ensure!(peer.backend.capabilities.contains(with));

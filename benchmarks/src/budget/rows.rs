@@ -44,7 +44,7 @@ pub fn result(rows: usize) -> BytesMut {
 pub fn walk(bytes: &[u8]) -> bool {
     let mut tracker = ResponseTracker::new(
         Request::Query,
-        Capabilities::SERVER.without(Capabilities::DEPRECATE_EOF),
+        Capabilities::SERVER.difference(Capabilities::DEPRECATE_EOF),
         EndPacket::Forward,
     );
     tracker.feed(bytes).is_ok_and(|progress| progress.complete)

@@ -144,16 +144,6 @@ fn bytes(value: Value) -> Option<Vec<u8>> {
     }
 }
 
-/// A text as a literal.
-pub fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
-/// A name as SQL has it.
-pub fn quoted_name(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 /// A number that a server said.
 pub fn number(text: &str) -> u64 {
     text.parse().unwrap_or(0)

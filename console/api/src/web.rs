@@ -9,6 +9,7 @@ use axum::{
     http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
+use data_encoding::HEXLOWER;
 use flate2::{Compression, write::GzEncoder};
 use rust_embed::RustEmbed;
 use shardline_admin::error::OperationError;
@@ -78,12 +79,7 @@ impl Asset {
             Cow::Borrowed(bytes) => Bytes::from_static(bytes),
             Cow::Owned(bytes) => Bytes::from(bytes),
         };
-        let mut tag = String::from("\"");
-        for byte in &file.metadata.sha256_hash()[..16] {
-            // Writing to a String does not fail.
-            let _ = write!(tag, "{byte:02x}");
-        }
-        tag.push('"');
+        let tag = format!("\"{}\"", HEXLOWER.encode(&file.metadata.sha256_hash()[..16]));
         let named_by_content = path.starts_with(NAMED_BY_CONTENT);
         Some(Self { bytes, kind: kind(path), tag, named_by_content, gzipped: OnceLock::new() })
     }

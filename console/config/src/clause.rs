@@ -2,6 +2,7 @@
 //! one grammar for what a rule means.
 
 use crate::file::{ListSpec, RangeSpec, TableSpec, Values};
+use shardline_model::sql::{quote_identifier, quote_string};
 
 /// Most key columns that a rule may name; the catalog checks the rest.
 const KEY_COLUMNS_MAX: usize = 16;
@@ -114,7 +115,7 @@ fn literals(values: &Values, columns: usize, grouped: bool) -> Result<String, St
 fn literal(value: &Values) -> Result<String, String> {
     match value {
         Values::Integer(number) => Ok(number.to_string()),
-        Values::Text(text) => Ok(format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))),
+        Values::Text(text) => Ok(quote_string(text)),
         Values::Many(_) => Err("a key value cannot be a list of lists".into()),
     }
 }
@@ -126,7 +127,7 @@ fn name(text: &str) -> Result<String, String> {
     }
     let plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
         && !text.as_bytes()[0].is_ascii_digit();
-    Ok(if plain { text.to_owned() } else { format!("`{}`", text.replace('`', "``")) })
+    Ok(if plain { text.to_owned() } else { quote_identifier(text) })
 }
 
 #[cfg(test)]

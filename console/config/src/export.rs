@@ -5,9 +5,9 @@ use crate::{SharedSettings, file::API_VERSION, step::Kind};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableRule, User},
     key::Literal,
-    predicate::quote_identifier,
     rights::{self, Grant, Privileges, Rights},
     roles::{Admission, Membership, Requirement},
+    sql::quote_identifier,
 };
 use shardline_router::{
     clause::literal_value,
@@ -79,7 +79,7 @@ fn account(user: &User) -> String {
 
 /// Rights as GRANT says them, each thing on a line of its own.
 pub fn lines(rights: &Rights) -> Vec<String> {
-    let line = |grant: &Grant| match grant.privileges.has(Privileges::GRANT_OPTION) {
+    let line = |grant: &Grant| match grant.privileges.contains(Privileges::GRANT_OPTION) {
         true => format!("{grant} WITH GRANT OPTION"),
         false => grant.to_string(),
     };

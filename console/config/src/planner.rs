@@ -20,9 +20,9 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, TableRule},
-    predicate::quote_identifier,
     rights::Rights,
     rule::matches,
+    sql::quote_identifier,
     supervision::FailoverPolicy,
 };
 use shardline_mysql::password::has_password;

@@ -2,10 +2,10 @@
 
 use crate::{
     claim::Claim,
-    member::{Member, MemberError, ORDER_MAX, PAUSE, quoted},
+    member::{Member, MemberError, ORDER_MAX, PAUSE},
 };
 use shardline_admin::dialect::Dialect;
-use shardline_model::catalog::ServerAddress;
+use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use std::time::{Duration, Instant};
 
 /// What MariaDB's replicas have heard.
@@ -42,7 +42,7 @@ impl Claim {
         if file.is_empty() {
             return Ok(());
         }
-        let (dialect, from) = (self.dialect, quoted(&file));
+        let (dialect, from) = (self.dialect, quote_string(&file));
         let change = dialect.says("CHANGE MASTER TO");
         let [log_file, log_place] =
             ["MASTER_LOG_FILE", "MASTER_LOG_POS"].map(|it| dialect.says(it));

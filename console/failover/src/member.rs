@@ -13,7 +13,7 @@ use shardline_admin::{
     server::{login, place},
 };
 use shardline_base::chain;
-use shardline_model::catalog::ServerAddress;
+use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use shardline_mysql::account::Account;
 use std::{collections::HashMap, io, time::Duration};
 
@@ -218,7 +218,7 @@ impl Member {
         let logs = self.ask("SHOW BINARY LOGS", ORDER_MAX).await?;
         let first: Option<String> = logs.into_iter().next().and_then(|mut row| row.take(0));
         let Some(first) = first else { return Ok(false) };
-        let sql = format!("SHOW BINLOG EVENTS IN {} LIMIT 4", quoted(&first));
+        let sql = format!("SHOW BINLOG EVENTS IN {} LIMIT 4", quote_string(&first));
         let events = self.ask(&sql, ORDER_MAX).await?;
         let mut lists = events.into_iter().filter_map(|mut row| {
             let kind: String = row.take("Event_type")?;
@@ -302,10 +302,6 @@ fn text(value: Option<Value>) -> String {
 
 /// The primary does not have what the replica asks for, as MariaDB and MySQL number it.
 const FATAL_READ: [&str; 2] = ["1236", "13114"];
-
-pub(super) fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
 
 impl From<MemberError> for OperationError {
     fn from(error: MemberError) -> Self {

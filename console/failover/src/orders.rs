@@ -4,10 +4,10 @@
 use crate::{
     claim::Claim,
     gtid::History,
-    member::{Member, MemberError, ORDER_MAX, PAUSE, quoted},
+    member::{Member, MemberError, ORDER_MAX, PAUSE},
 };
 use shardline_admin::dialect::Dialect;
-use shardline_model::catalog::ServerAddress;
+use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use std::time::{Duration, Instant};
 
 /// How long a replica may take to apply what it has received.
@@ -170,13 +170,13 @@ impl Claim {
             Dialect::Mysql => None,
         };
         if let Some(own) = own.filter(|own| !own.is_empty()) {
-            self.order(&format!("SET GLOBAL gtid_slave_pos = {}", quoted(&own))).await?;
+            self.order(&format!("SET GLOBAL gtid_slave_pos = {}", quote_string(&own))).await?;
         }
         let mut options = vec![
-            ("MASTER_HOST", quoted(&source.host)),
+            ("MASTER_HOST", quote_string(&source.host)),
             ("MASTER_PORT", source.port.to_string()),
-            ("MASTER_USER", quoted(&self.account.user)),
-            ("MASTER_PASSWORD", quoted(&self.account.password)),
+            ("MASTER_USER", quote_string(&self.account.user)),
+            ("MASTER_PASSWORD", quote_string(&self.account.password)),
             ("MASTER_CONNECT_RETRY", "1".to_owned()),
             ("MASTER_HEARTBEAT_PERIOD", "0.25".to_owned()),
         ];
@@ -185,7 +185,7 @@ impl Claim {
             let path = self.value("SELECT @@global.ssl_ca").await?.unwrap_or_default();
             options.extend([
                 ("MASTER_SSL", "1".to_owned()),
-                ("MASTER_SSL_CA", quoted(&path)),
+                ("MASTER_SSL_CA", quote_string(&path)),
                 ("MASTER_SSL_VERIFY_SERVER_CERT", "1".to_owned()),
             ]);
         } else if dialect == Dialect::Mysql {

@@ -9,14 +9,18 @@ use crate::{
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
-    server::{Server, place, quoted, quoted_name},
+    server::{Server, place},
 };
 use shardline_backup::archive::{
-    dump::{LogPlace, copy_from_head, is_dumped},
+    dump::{copy_from_head, is_dumped},
     follow::position,
     tools::{LoginFile, Tool},
 };
-use shardline_model::catalog::ServerAddress;
+use shardline_binlog::Position;
+use shardline_model::{
+    catalog::ServerAddress,
+    sql::{quote_identifier, quote_string},
+};
 use std::{
     fs::{self, File},
     io::{self, Write},
@@ -64,7 +68,7 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
     target.order("SET SESSION foreign_key_checks = 0").await?;
     for name in target.texts("SHOW DATABASES").await?.into_iter().flatten() {
         if is_dumped(&name) {
-            target.ask(&format!("DROP DATABASE {}", quoted_name(&name)), COPY_MAX).await?;
+            target.ask(&format!("DROP DATABASE {}", quote_identifier(&name)), COPY_MAX).await?;
         }
     }
     Ok(())
@@ -130,7 +134,7 @@ async fn load(
     });
     let broken = |error| OperationError::failed("broken", format!("a worker ended: {error}"));
     let at = piped.await.map_err(broken)??;
-    let (file, offset) =
+    let Position { file, offset } =
         at.ok_or_else(|| Tool::Dump.failed("it does not say where the log was"))?;
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
     // Those that came while it was dumped. Where their statements come again, replicas pass over them.
@@ -139,7 +143,7 @@ async fn load(
     let state = History::parse(&before).map(|before| before.followed_by(&has));
     let state = state.filter(|state| !state.is_empty()).unwrap_or(has.clone());
     // One statement, so that it is not left between its mark and its history.
-    let (state, has) = (quoted(&state), quoted(&has));
+    let (state, has) = (quote_string(&state), quote_string(&has));
     let placed = format!(
         "BEGIN NOT ATOMIC RESET MASTER; SET GLOBAL gtid_binlog_state = {state}; \
          SET GLOBAL gtid_slave_pos = {has}; END"
@@ -152,7 +156,7 @@ async fn load(
 async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), OperationError> {
     let roles = "SELECT user FROM mysql.user WHERE is_role = 'Y' AND user <> 'PUBLIC' LIMIT 10000";
     let roles: Vec<String> =
-        source.texts(roles).await?.concat().iter().map(|role| quoted(role)).collect();
+        source.texts(roles).await?.concat().iter().map(|role| quote_string(role)).collect();
     for role in &roles {
         // Only a role's administrator may grant it, and its creator is one.
         target.order(&format!("CREATE OR REPLACE ROLE {role}")).await?;
@@ -166,7 +170,7 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
     let there = target.texts(all).await?;
     for row in source.texts(all).await?.into_iter().filter(|row| !there.contains(row)) {
         let [user, host] = row.as_slice() else { continue };
-        let name = format!("{}@{}", quoted(user), quoted(host));
+        let name = format!("{}@{}", quote_string(user), quote_string(host));
         let made = source.texts(&format!("SHOW CREATE USER {name}")).await?;
         let grants = source.texts(&format!("SHOW GRANTS FOR {name}")).await?;
         for sql in made.into_iter().chain(grants).flatten() {
@@ -177,7 +181,7 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
                    WHERE host <> '' LIMIT 10000";
     for row in source.texts(holders).await? {
         let [role, user, host, is_admin] = row.as_slice() else { continue };
-        let (role, user, host) = (quoted(role), quoted(user), quoted(host));
+        let (role, user, host) = (quote_string(role), quote_string(user), quote_string(host));
         let option = if is_admin == "Y" { " WITH ADMIN OPTION" } else { "" };
         target.order(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
     }
@@ -188,15 +192,15 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
 async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
     let (name, account) = (place(&target.address), target.account.clone());
     target.order("SET GLOBAL super_read_only = OFF").await?;
-    let donor = quoted(&place(source));
+    let donor = quote_string(&place(source));
     target.order(&format!("SET GLOBAL clone_valid_donor_list = {donor}")).await?;
     let secure = if account.roots.is_some() { "" } else { " REQUIRE NO SSL" };
     let sql = format!(
         "CLONE INSTANCE FROM {}@{}:{} IDENTIFIED BY {}{secure}",
-        quoted(&account.user),
-        quoted(&source.host),
+        quote_string(&account.user),
+        quote_string(&source.host),
         source.port,
-        quoted(&account.password)
+        quote_string(&account.password)
     );
     // It ends with the server: what has become of it is seen afterwards.
     let cloned = target.ask(&sql, COPY_MAX).await;
@@ -247,7 +251,7 @@ fn pipe(
     to: &LoginFile,
     head: &str,
     arguments: &[String],
-) -> Result<Option<LogPlace>, OperationError> {
+) -> Result<Option<Position>, OperationError> {
     let said = |name: &str| {
         let path = scratch.join(name);
         let made = File::create(&path);

@@ -3,11 +3,11 @@
 use crate::Operations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_admin::{
-    error::OperationError,
-    server::{number, quoted_name},
+use shardline_admin::{error::OperationError, server::number};
+use shardline_model::{
+    catalog::{Table, TableKind},
+    sql::quote_identifier,
 };
-use shardline_model::catalog::{Table, TableKind};
 use shardline_proxy::server::advice::KeyTrial;
 use std::{cmp::Reverse, time::Duration};
 
@@ -97,7 +97,7 @@ impl Operations {
             .first()
             .filter(|best| best.on_one_shard > 0.0 && !best.few_values && best.problem.is_none());
         let statement = best.map(|best| {
-            let (database, name) = (quoted_name(database), quoted_name(name));
+            let (database, name) = (quote_identifier(database), quote_identifier(name));
             format!("ALTER TABLE {database}.{name} {} ASYNC", best.clause)
         });
         Ok(KeyAdvice { calls, statement, candidates })
@@ -116,15 +116,16 @@ impl Operations {
         };
         let shard = owner.and_then(|owner| catalog.shards.get(&owner));
         let (Some(shard), false) = (shard, candidates.is_empty()) else { return Ok(()) };
-        let columns: Vec<String> = candidates.iter().map(|one| quoted_name(&one.column)).collect();
+        let columns: Vec<String> =
+            candidates.iter().map(|one| quote_identifier(&one.column)).collect();
         let counts: Vec<String> =
             columns.iter().map(|column| format!("COUNT(DISTINCT {column})")).collect();
         let sql = format!(
             "SELECT COUNT(*), {} FROM (SELECT {} FROM {}.{} LIMIT {SAMPLED_ROWS}) AS sampled",
             counts.join(", "),
             columns.join(", "),
-            quoted_name(&table.database),
-            quoted_name(&table.name)
+            quote_identifier(&table.database),
+            quote_identifier(&table.name)
         );
         let mut server = self.server(&shard.name, &shard.primary).await?;
         let rows = server.texts(&sql).await?;

@@ -1,11 +1,11 @@
 //! Definitions from one server to another that has none of its own yet: databases, tables without rows,
 //! views, triggers and routines. It may run again: what differs is made anew.
 
-use shardline_admin::{
-    error::OperationError,
-    server::{Server, quoted},
+use shardline_admin::{error::OperationError, server::Server};
+use shardline_model::{
+    catalog::Catalog,
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
-use shardline_model::{catalog::Catalog, predicate::quote_identifier};
 use std::collections::BTreeMap;
 
 /// Views that name each other are tried so often.
@@ -111,7 +111,7 @@ pub(super) async fn objects(
 ) -> Result<Vec<(&'static str, String)>, OperationError> {
     let mut all = Vec::new();
     for kind in [&TABLES, &VIEWS].into_iter().chain(&OTHERS) {
-        let names = server.texts(&format!("{}{}", kind.list, quoted(database))).await?;
+        let names = server.texts(&format!("{}{}", kind.list, quote_string(database))).await?;
         all.extend(names.into_iter().flatten().map(|name| (kind.word, name)));
     }
     Ok(all)
@@ -128,7 +128,7 @@ pub(super) async fn refuse_other_databases(
         if system.contains(&name.to_ascii_lowercase().as_str()) || databases.contains(&name) {
             continue;
         }
-        let list = format!("{}{} LIMIT 1", TABLES.list, quoted(&name));
+        let list = format!("{}{} LIMIT 1", TABLES.list, quote_string(&name));
         if !target.rows(&list).await?.is_empty() {
             return Err(OperationError::precondition(
                 "not_empty",
@@ -191,7 +191,7 @@ async fn read(
 ) -> Result<Definitions, OperationError> {
     let mut all = Definitions::new();
     for database in databases {
-        for row in server.texts(&format!("{}{}", kind.list, quoted(database))).await? {
+        for row in server.texts(&format!("{}{}", kind.list, quote_string(database))).await? {
             let name = (database.clone(), row.into_iter().next().unwrap_or_default());
             let shown = server.texts(&format!("SHOW CREATE {} {}", kind.word, full(&name))).await?;
             let sql =
@@ -213,7 +213,7 @@ fn undefined(create: &str) -> String {
 }
 
 fn full((database, name): &(String, String)) -> String {
-    format!("{}.{}", quote_identifier(database), quote_identifier(name))
+    quote_qualified(database, name)
 }
 
 /// Without the next number, which each server counts for itself.

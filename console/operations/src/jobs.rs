@@ -2,15 +2,13 @@
 //! another process, the tables on the target say what is copied.
 
 use crate::{EventView, JobView, MoveView, Operations, rebalance};
-use shardline_admin::{
-    error::OperationError,
-    server::{number, quoted},
-};
+use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
     catalog::Catalog,
     id::{MoveId, ShardId},
     moves::{Job, JobKind, JobPhase, UnitMove, Until, Wish},
     reshard::Reshard,
+    sql::quote_string,
 };
 use shardline_rebalancer::{
     driver::{MoveStatus, names_on_targets},
@@ -90,7 +88,7 @@ impl Operations {
     async fn ask_targets(&self, catalog: &Catalog, id: MoveId, view: &mut MoveView) {
         let mut names: BTreeMap<ShardId, Vec<String>> = BTreeMap::new();
         for (target, name) in names_on_targets(catalog, id) {
-            names.entry(target).or_default().push(quoted(&name));
+            names.entry(target).or_default().push(quote_string(&name));
         }
         let mut copied = true;
         for (target, names) in names {

@@ -12,7 +12,7 @@ use shardline_model::{
     id::Epoch,
     key::KeyType,
     placement::Units,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use shardline_rebalancer::{
     Direction, MoveError, MoveSpec, Mover, Settings, TableSpec, preflight::Severity, spec::NAME_MAX,

@@ -4,14 +4,15 @@
 use crate::{Operations, shards::text};
 use shardline_admin::{
     error::OperationError,
-    server::{Server, number, quoted},
+    server::{Server, number},
 };
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, Table},
     id::ShardId,
     key::Key,
     placement::{Placement, SLOTS, Units},
-    predicate::{self, quote_identifier},
+    predicate,
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
 use shardline_rebalancer::plan::{GroupSizes, Piece, Weight, sizes::key_of_texts};
 use std::{collections::BTreeMap, sync::Arc};
@@ -108,8 +109,8 @@ async fn on_shard(tables: &[Arc<Table>], server: &mut Server) -> Result<OnShard,
         let sql = format!(
             "SELECT table_rows, data_length + index_length FROM information_schema.tables \
              WHERE table_schema = {} AND table_name = {}",
-            quoted(&table.database),
-            quoted(&table.name)
+            quote_string(&table.database),
+            quote_string(&table.name)
         );
         let found = server.texts(&sql).await?;
         let of = |place: usize| {
@@ -306,5 +307,5 @@ fn key_types(table: &Table) -> Result<Vec<shardline_model::key::KeyType>, Operat
 }
 
 fn full(table: &Table) -> String {
-    format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.name))
+    quote_qualified(&table.database, &table.name)
 }

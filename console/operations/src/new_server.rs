@@ -5,7 +5,7 @@ use crate::{Operations, definitions};
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_model::{
     catalog::{Catalog, TableKind},
-    predicate::quote_identifier,
+    sql::{quote_identifier, quote_qualified},
 };
 use std::hash::{BuildHasher, RandomState};
 
@@ -50,7 +50,7 @@ pub(super) async fn prepare(catalog: &Catalog, target: &mut Server) -> Result<()
         for (kind, name) in definitions::objects(database, target).await? {
             let table = catalog.table(database, &name);
             let is_copy = table.is_some_and(|table| table.kind == TableKind::Broadcast);
-            let name = format!("{}.{}", quote_identifier(database), quote_identifier(&name));
+            let name = quote_qualified(database, &name);
             let first_row = format!("SELECT 1 FROM {name} LIMIT 1");
             let found = if !was_used {
                 format!("the {} {name}, which Shardline did not create", kind.to_lowercase())

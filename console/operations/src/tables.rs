@@ -4,15 +4,13 @@ use crate::Operations;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_admin::{
-    error::OperationError,
-    server::{number, quoted},
-};
+use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     guard::GuardState,
     id::ShardId,
     placement::Placement,
+    sql::quote_string,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -154,11 +152,11 @@ impl Operations {
         name: Option<&str>,
     ) -> Result<Sizes, OperationError> {
         let mut server = self.server(&shard.name, &shard.primary).await?;
-        let one = name.map(|name| format!(" AND table_name = {}", quoted(name)));
+        let one = name.map(|name| format!(" AND table_name = {}", quote_string(name)));
         let sql = format!(
             "SELECT table_schema, table_name, table_rows, data_length + index_length \
              FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND table_schema = {}{}",
-            quoted(database),
+            quote_string(database),
             one.unwrap_or_default()
         );
         let mut sizes = Sizes::new();

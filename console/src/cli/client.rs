@@ -1,23 +1,24 @@
-//! The other side of the API, for the command line: one request, one answer, one connection.
+//! The command line's client of the HTTP API.
 
+use reqwest::{
+    Certificate, Client, Method, RequestBuilder,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+    redirect::Policy,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::exit::{Failure, Reason};
 use shardline_api::ProblemDocument;
+use shardline_base::chain;
 use shardline_local::directory::{CONSOLE_TOKEN, Folder};
-use shardline_wire::tls::{self, ServerTrust};
 use std::{
+    error::Error,
     fs,
     path::{Path, PathBuf},
     time::Duration,
 };
-use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
-    net::TcpStream,
-};
-use tokio_rustls::TlsConnector;
 
 /// The largest answer, in bytes.
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
+const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long the server may take to let one in.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// How long an answer may take: a shard that joins gets copies first.
@@ -40,9 +41,10 @@ pub struct ApiPlace {
 /// Where the API is.
 #[derive(Clone)]
 pub struct ApiClient {
-    address: String,
+    /// Scheme, host and port.
+    url: String,
     token: Option<String>,
-    tls: Option<TlsConnector>,
+    http: Client,
 }
 
 impl ApiClient {
@@ -56,12 +58,10 @@ impl ApiClient {
             None => std::env::var(TOKEN).ok().filter(|token| !token.is_empty()),
         };
         if let Some(address) = &place.address {
-            let Some(secure) = address.strip_prefix("https://") else {
-                let address = address.strip_prefix("http://").unwrap_or(address).to_owned();
-                return Ok(Self { address, token, tls: None });
-            };
-            let connector = connector(place.authority.as_deref())?;
-            return Ok(Self { address: secure.to_owned(), token, tls: Some(connector) });
+            let is_secure = address.starts_with("https://");
+            let roots = if is_secure { authority(place.authority.as_deref())? } else { Vec::new() };
+            let scheme = if is_secure || address.starts_with("http://") { "" } else { "http://" };
+            return Self::new(format!("{scheme}{address}"), token, roots);
         }
         let folder = Folder::open(dir)?;
         let running = match &folder {
@@ -78,13 +78,36 @@ impl ApiClient {
             (None, Some(folder)) => Some(read(&folder.path(CONSOLE_TOKEN))?),
             (token, _) => token,
         };
-        Ok(Self { address: format!("127.0.0.1:{}", run.console_port), token, tls: None })
+        Self::new(format!("http://127.0.0.1:{}", run.console_port), token, Vec::new())
+    }
+
+    /// The token goes to `url` and nowhere else, so proxies and redirects are off.
+    fn new(url: String, token: Option<String>, roots: Vec<Certificate>) -> Result<Self, Failure> {
+        let builder = Client::builder().no_proxy().redirect(Policy::none()).tls_certs_only(roots);
+        let http = builder.connect_timeout(CONNECT_MAX).pool_max_idle_per_host(0).build();
+        let http = http.map_err(|error| Failure::new(Reason::Usage, chain(&error)))?;
+        Ok(Self { url: url.trim_end_matches('/').to_owned(), token, http })
+    }
+
+    fn request(&self, method: Method, path: &str) -> RequestBuilder {
+        let request = self.http.request(method, format!("{}{path}", self.url));
+        self.token.iter().fold(request, RequestBuilder::bearer_auth)
+    }
+
+    fn unreachable(&self, error: reqwest::Error) -> Failure {
+        if error.is_timeout() && !error.is_connect() {
+            return Failure::new(Reason::TimedOut, format!("no response from {}", self.url));
+        }
+        let cause =
+            std::iter::successors(Some(&error as &dyn Error), |error| (*error).source()).last();
+        let message = format!("cannot reach the API at {}: {}", self.url, cause.unwrap_or(&error));
+        Failure::new(Reason::Unavailable, message)
+            .hint("check that the cluster is running: shardline status")
     }
 
     /// Where it is, for a browser.
     pub fn url(&self) -> String {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        format!("{scheme}://{}", self.address)
+        self.url.clone()
     }
 
     /// Reads something.
@@ -113,22 +136,22 @@ impl ApiClient {
     /// # Errors
     /// The server cannot be reached, or refuses.
     pub async fn stream(&self, path: &str) -> Result<(), Failure> {
-        let lost = |error: std::io::Error| {
-            Failure::new(Reason::Unavailable, format!("the API at {}: {error}", self.address))
-        };
-        let stream = self.open("GET", path, b"").await.map_err(lost)?;
-        let mut lines = BufReader::new(stream).lines();
-        let mut name = String::new();
-        while let Some(line) = lines.next_line().await.map_err(lost)? {
-            if let Some(status) = line.strip_prefix("HTTP/1.") {
-                if !status.contains(" 200 ") {
-                    let message = format!("GET {path}: HTTP 1.{status}");
-                    return Err(Failure::new(Reason::Unavailable, message));
+        let lost = |error| self.unreachable(error);
+        let mut response = self.request(Method::GET, path).send().await.map_err(lost)?;
+        if !response.status().is_success() {
+            let message = format!("GET {path}: HTTP {}", response.status());
+            return Err(Failure::new(Reason::Unavailable, message));
+        }
+        let (mut name, mut pending) = (String::new(), Vec::new());
+        while let Some(chunk) = response.chunk().await.map_err(lost)? {
+            pending.extend_from_slice(&chunk);
+            let whole = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            for line in String::from_utf8_lossy(pending.drain(..whole).as_slice()).lines() {
+                if let Some(event) = line.strip_prefix("event: ") {
+                    name = event.to_owned();
+                } else if let Some(data) = line.strip_prefix("data: ") {
+                    println!("{{\"event\":\"{name}\",\"data\":{data}}}");
                 }
-            } else if let Some(event) = line.strip_prefix("event: ") {
-                name = event.to_owned();
-            } else if let Some(data) = line.strip_prefix("data: ") {
-                println!("{{\"event\":\"{name}\",\"data\":{data}}}");
             }
         }
         Ok(())
@@ -144,20 +167,19 @@ impl ApiClient {
         path: &str,
         body: Vec<u8>,
     ) -> Result<T, Failure> {
-        let answered = tokio::time::timeout(ANSWER_MAX, self.exchange(method, path, &body)).await;
-        let answer = answered
-            .map_err(|_| {
-                Failure::new(Reason::TimedOut, format!("{} does not answer", self.address))
-            })?
-            .map_err(|error| {
-                let message = format!("cannot reach the API at {}: {error}", self.address);
-                Failure::new(Reason::Unavailable, message)
-                    .hint("is the cluster running? shardline status")
-            })?;
-        let (status, body) = parse(&answer).ok_or_else(|| {
-            let message = format!("{} does not answer as the API does", self.address);
-            Failure::new(Reason::Unavailable, message)
-        })?;
+        let verb = method.parse().map_err(|error| Failure::new(Reason::Usage, error))?;
+        let request = self.request(verb, path).header(CONTENT_TYPE, "application/json");
+        let request = request.header(CONTENT_LENGTH, body.len()).body(body).timeout(ANSWER_MAX);
+        let lost = |error| self.unreachable(error);
+        let mut response = request.send().await.map_err(lost)?;
+        let (status, mut body) = (response.status().as_u16(), Vec::new());
+        while let Some(chunk) = response.chunk().await.map_err(lost)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > ANSWER_BYTES_MAX {
+                let message = format!("{method} {path}: the response exceeds 64 MiB");
+                return Err(Failure::new(Reason::Failed, message));
+            }
+        }
         if !(200..300).contains(&status) {
             return Err(match serde_json::from_slice::<ProblemDocument>(&body) {
                 Ok(problem) => problem.error.into(),
@@ -172,61 +194,6 @@ impl ApiClient {
             Failure::new(Reason::Failed, format!("{method} {path}: the answer: {error}"))
         })
     }
-
-    async fn exchange(&self, method: &str, path: &str, body: &[u8]) -> std::io::Result<Vec<u8>> {
-        let stream = self.open(method, path, body).await?;
-        let mut answer = Vec::new();
-        match stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await {
-            // A server may end the connection without a word of TLS; the answer says its own length.
-            Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(answer),
-            Err(error) => Err(error),
-            Ok(_) => Ok(answer),
-        }
-    }
-
-    /// Sends a request; what is answered can be read.
-    pub(crate) async fn open(
-        &self,
-        method: &str,
-        path: &str,
-        body: &[u8],
-    ) -> std::io::Result<Answering> {
-        let connect = TcpStream::connect(&self.address);
-        let stream = tokio::time::timeout(CONNECT_MAX, connect)
-            .await
-            .map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))??;
-        let token = self.token.as_ref();
-        let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
-        let head = format!(
-            "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\n{}\
-             Content-Length: {}\r\nConnection: close\r\n\r\n",
-            self.address,
-            token.unwrap_or_default(),
-            body.len()
-        );
-        let Some(connector) = &self.tls else { return say(stream, head.as_bytes(), body).await };
-        let host = self.address.rsplit_once(':').map_or(self.address.as_str(), |(host, _)| host);
-        let name =
-            tls::server_name(host.trim_matches(['[', ']'])).map_err(std::io::Error::other)?;
-        let stream = tokio::time::timeout(CONNECT_MAX, connector.connect(name, stream))
-            .await
-            .map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))??;
-        say(stream, head.as_bytes(), body).await
-    }
-}
-
-/// What can be read of an answer.
-pub(crate) type Answering = Box<dyn AsyncRead + Send + Unpin>;
-
-async fn say(
-    mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    head: &[u8],
-    body: &[u8],
-) -> std::io::Result<Answering> {
-    stream.write_all(head).await?;
-    stream.write_all(body).await?;
-    stream.flush().await?;
-    Ok(Box::new(stream))
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
@@ -237,8 +204,8 @@ fn read(path: &Path) -> Result<String, Failure> {
     Ok(text.trim().to_owned())
 }
 
-fn connector(authority: Option<&Path>) -> Result<TlsConnector, Failure> {
-    let path = authority.ok_or_else(|| {
+fn authority(path: Option<&Path>) -> Result<Vec<Certificate>, Failure> {
+    let path = path.ok_or_else(|| {
         Failure::new(Reason::Usage, "an API with TLS is trusted by its authority's certificate")
             .hint("give --api-ca FILE")
     })?;
@@ -246,27 +213,10 @@ fn connector(authority: Option<&Path>) -> Result<TlsConnector, Failure> {
         Failure::new(Reason::Usage, format!("the certificates in {}: {error}", path.display()))
     };
     let pem = fs::read(path).map_err(|error| failed(error.to_string()))?;
-    let config = tls::client_config(&ServerTrust::Roots { pem });
-    let config = config.map_err(|error| failed(shardline_base::chain(&error)))?;
-    Ok(TlsConnector::from(config))
-}
-
-/// Status and body of an answer without chunks: HTTP/1.0 has none.
-fn parse(answer: &[u8]) -> Option<(u16, Vec<u8>)> {
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let head = std::str::from_utf8(answer.get(..end)?).ok()?;
-    let status = head.lines().next()?.split(' ').nth(1)?.parse().ok()?;
-    Some((status, answer.get(end + 4..)?.to_vec()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_are_taken_apart() {
-        let answer = b"HTTP/1.0 409 Conflict\r\ncontent-length: 2\r\n\r\n{}";
-        assert_eq!(parse(answer), Some((409, b"{}".to_vec())));
-        assert_eq!(parse(b"hello"), None);
+    let roots = Certificate::from_pem_bundle(&pem).map_err(|error| failed(chain(&error)))?;
+    if roots.is_empty() {
+        Err(failed("the file contains no certificate".to_owned()))
+    } else {
+        Ok(roots)
     }
 }

@@ -25,6 +25,7 @@ use shardline_local::{
     servers::{self, LocalShards, Servers},
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::sql::quote_identifier;
 use shardline_operations::Operations;
 use shardline_proxy::config::{ClientTls, ProxyConfig};
 use std::{
@@ -390,7 +391,7 @@ async fn create_databases(state: &FolderState, names: &[String]) -> Result<(), F
     let options = client_options(state.sql_port, None);
     let mut connection = mysql_async::Conn::new(options).await.map_err(failed)?;
     for name in names {
-        let statement = format!("CREATE DATABASE IF NOT EXISTS `{}`", name.replace('`', "``"));
+        let statement = format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(name));
         connection.query_drop(statement).await.map_err(failed)?;
     }
     connection.disconnect().await.map_err(failed)

@@ -16,7 +16,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, Table},
     id::{Incarnation, ShardId, TableId},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

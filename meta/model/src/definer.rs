@@ -1,6 +1,6 @@
 //! The DEFINER and SQL SECURITY attributes of views and stored routines.
 
-use crate::predicate::quote_identifier;
+use crate::sql::quote_identifier;
 use serde::{Deserialize, Serialize};
 
 /// Whose privileges apply to the statements inside a view or routine.

@@ -36,6 +36,7 @@ pub mod rule;
 pub mod sample;
 pub mod schema;
 pub mod server_collation;
+pub mod sql;
 pub mod supervision;
 pub mod table_lock;
 mod temporal;

@@ -13,8 +13,10 @@ use crate::{
     id::ShardId,
     key::{Key, KeyCharset, KeyCollation, KeyPart, KeyType},
     placement::{ListMap, Placement, RangeUnit, SLOTS, SlotMap, Units},
+    sql::quote_identifier,
     temporal, uuid,
 };
+use data_encoding::HEXUPPER;
 use std::fmt::Write as _;
 
 /// An SQL condition that is true exactly for the rows of `shard`; `columns` and `types` are
@@ -110,11 +112,6 @@ pub fn literal_sql(part: &KeyPart, key_type: &KeyType) -> String {
             text
         }
     }
-}
-
-/// A name in backticks.
-pub fn quote_identifier(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 fn hash_condition(map: &SlotMap, types: &[KeyType], columns: &[String], shard: ShardId) -> String {
@@ -254,12 +251,5 @@ fn tuples(keys: &[Key], types: &[KeyType]) -> String {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2 + 3);
-    text.push_str("x'");
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02X}");
-    }
-    text.push('\'');
-    text
+    format!("x'{}'", HEXUPPER.encode(bytes))
 }

@@ -1,7 +1,7 @@
 //! What accounts of the proxies' clients may do: privileges as MySQL names them, held everywhere, in databases
 //! and on tables. A right that is held on a larger thing holds on what is in it.
 
-use crate::{pattern, predicate::quote_identifier, roles::Membership};
+use crate::{pattern, roles::Membership, sql::quote_identifier};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,
@@ -22,6 +22,43 @@ enum Least {
 /// A set of privileges.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Privileges(u32);
+
+#[expect(missing_docs, reason = "the privileges are named as in MySQL")]
+mod flags {
+    use super::{NAMES, Privileges};
+
+    bitflags::bitflags! {
+        impl Privileges: u32 {
+            const NONE = 0;
+            const SELECT = 1;
+            const INSERT = 1 << 1;
+            const UPDATE = 1 << 2;
+            const DELETE = 1 << 3;
+            const CREATE = 1 << 4;
+            const DROP = 1 << 5;
+            const RELOAD = 1 << 6;
+            const PROCESS = 1 << 8;
+            const FILE = 1 << 9;
+            const REFERENCES = 1 << 10;
+            const INDEX = 1 << 11;
+            const ALTER = 1 << 12;
+            const SHOW_DATABASES = 1 << 13;
+            const SUPER = 1 << 14;
+            const CREATE_TEMPORARY_TABLES = 1 << 15;
+            const LOCK_TABLES = 1 << 16;
+            const EXECUTE = 1 << 17;
+            const REPLICATION_CLIENT = 1 << 19;
+            const CREATE_VIEW = 1 << 20;
+            const SHOW_VIEW = 1 << 21;
+            const CREATE_ROUTINE = 1 << 22;
+            const ALTER_ROUTINE = 1 << 23;
+            const CREATE_USER = 1 << 24;
+            const TRIGGER = 1 << 26;
+            const GRANT_OPTION = 1 << 28;
+            const ALL = (1 << NAMES.len()) - 1;
+        }
+    }
+}
 
 impl Debug for Privileges {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
@@ -62,37 +99,6 @@ const NAMES: [(&str, Least); 29] = [
     ("GRANT OPTION", Least::Table),
 ];
 
-#[expect(missing_docs, reason = "they are called as in MySQL")]
-impl Privileges {
-    pub const NONE: Self = Self(0);
-    pub const SELECT: Self = Self(1);
-    pub const INSERT: Self = Self(1 << 1);
-    pub const UPDATE: Self = Self(1 << 2);
-    pub const DELETE: Self = Self(1 << 3);
-    pub const CREATE: Self = Self(1 << 4);
-    pub const DROP: Self = Self(1 << 5);
-    pub const RELOAD: Self = Self(1 << 6);
-    pub const PROCESS: Self = Self(1 << 8);
-    pub const FILE: Self = Self(1 << 9);
-    pub const REFERENCES: Self = Self(1 << 10);
-    pub const INDEX: Self = Self(1 << 11);
-    pub const ALTER: Self = Self(1 << 12);
-    pub const SHOW_DATABASES: Self = Self(1 << 13);
-    pub const SUPER: Self = Self(1 << 14);
-    pub const CREATE_TEMPORARY_TABLES: Self = Self(1 << 15);
-    pub const LOCK_TABLES: Self = Self(1 << 16);
-    pub const EXECUTE: Self = Self(1 << 17);
-    pub const REPLICATION_CLIENT: Self = Self(1 << 19);
-    pub const CREATE_VIEW: Self = Self(1 << 20);
-    pub const SHOW_VIEW: Self = Self(1 << 21);
-    pub const CREATE_ROUTINE: Self = Self(1 << 22);
-    pub const ALTER_ROUTINE: Self = Self(1 << 23);
-    pub const CREATE_USER: Self = Self(1 << 24);
-    pub const TRIGGER: Self = Self(1 << 26);
-    pub const GRANT_OPTION: Self = Self(1 << 28);
-    pub const ALL: Self = Self((1 << NAMES.len()) - 1);
-}
-
 impl Privileges {
     /// The privilege of a name, in any case.
     pub fn named(name: &str) -> Option<Self> {
@@ -108,30 +114,8 @@ impl Privileges {
             Scope::Table { .. } => Least::Table,
         };
         let granted = NAMES.iter().enumerate().filter(|(_, (_, needs))| *needs <= least);
-        let all = granted.fold(Self::NONE, |all, (place, _)| all.with(Self(1 << place)));
-        all.without(Self::GRANT_OPTION)
-    }
-
-    /// These and the others.
-    #[must_use]
-    pub const fn with(self, others: Self) -> Self {
-        Self(self.0 | others.0)
-    }
-
-    /// These but not the others.
-    #[must_use]
-    pub const fn without(self, others: Self) -> Self {
-        Self(self.0 & !others.0)
-    }
-
-    /// Whether all of the others are among these.
-    pub const fn has(self, others: Self) -> bool {
-        others.0 & !self.0 == 0
-    }
-
-    /// Whether there is none.
-    pub const fn is_none(self) -> bool {
-        self.0 == 0
+        let all = granted.fold(Self::NONE, |all, (place, _)| all.union(Self(1 << place)));
+        all.difference(Self::GRANT_OPTION)
     }
 
     /// Their names, in the order that servers show them in.
@@ -180,7 +164,7 @@ pub struct Grant {
 
 impl Display for Grant {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let plain = self.privileges.without(Privileges::GRANT_OPTION);
+        let plain = self.privileges.difference(Privileges::GRANT_OPTION);
         let names = match plain.names() {
             names if names.is_empty() => "USAGE".to_owned(),
             _ if plain == Privileges::all_on(&self.scope) => "ALL PRIVILEGES".to_owned(),
@@ -231,7 +215,7 @@ impl Rights {
     pub fn on(&self, database: &str, table: Option<&str>) -> Privileges {
         let tables = self.tables.get(database);
         let own = table.and_then(|table| tables?.get(table)).copied().unwrap_or_default();
-        self.everywhere.with(self.of_database(database)).with(own)
+        self.everywhere.union(self.of_database(database)).union(own)
     }
 
     /// What is held on everything.
@@ -245,7 +229,7 @@ impl Rights {
             Scope::Everywhere => self.everywhere,
             Scope::Database(name) => {
                 let own = self.databases.get(name).copied();
-                self.everywhere.with(own.unwrap_or_else(|| self.of_database(name)))
+                self.everywhere.union(own.unwrap_or_else(|| self.of_database(name)))
             }
             Scope::Table { database, table } => self.on(database, Some(table)),
         }
@@ -254,8 +238,8 @@ impl Rights {
     /// Whether a database is there for the account: it has some right in it.
     pub fn reaches(&self, database: &str) -> bool {
         let in_databases = Privileges::all_on(&Scope::Database(String::new()));
-        !self.everywhere.without(Privileges::ALL.without(in_databases)).is_none()
-            || !self.of_database(database).is_none()
+        !self.everywhere.difference(Privileges::ALL.difference(in_databases)).is_empty()
+            || !self.of_database(database).is_empty()
             || self.tables.contains_key(database)
     }
 
@@ -275,7 +259,7 @@ impl Rights {
 
     /// Adds what is granted.
     pub fn grant(&mut self, grant: &Grant) {
-        if grant.privileges.is_none() {
+        if grant.privileges.is_empty() {
             return;
         }
         let held = match &grant.scope {
@@ -285,31 +269,31 @@ impl Rights {
                 self.tables.entry(database.clone()).or_default().entry(table.clone()).or_default()
             }
         };
-        *held = held.with(grant.privileges);
+        *held = held.union(grant.privileges);
     }
 
     /// Takes away what is not granted any more. False when nothing was ever granted there.
     pub fn revoke(&mut self, grant: &Grant) -> bool {
         match &grant.scope {
             Scope::Everywhere => {
-                self.everywhere = self.everywhere.without(grant.privileges);
+                self.everywhere = self.everywhere.difference(grant.privileges);
                 return true;
             }
             Scope::Database(name) => {
                 let Some(held) = self.databases.get_mut(name) else { return false };
-                *held = held.without(grant.privileges);
+                *held = held.difference(grant.privileges);
             }
             Scope::Table { database, table } => {
                 let tables = self.tables.get_mut(database);
                 let Some(held) = tables.and_then(|tables| tables.get_mut(table)) else {
                     return false;
                 };
-                *held = held.without(grant.privileges);
+                *held = held.difference(grant.privileges);
             }
         }
-        self.databases.retain(|_, held| !held.is_none());
+        self.databases.retain(|_, held| !held.is_empty());
         for tables in self.tables.values_mut() {
-            tables.retain(|_, held| !held.is_none());
+            tables.retain(|_, held| !held.is_empty());
         }
         self.tables.retain(|_, tables| !tables.is_empty());
         true
@@ -379,7 +363,7 @@ mod tests {
         assert!(!rights.reaches("bank"));
         rights.grant(&grant(Privileges::SELECT, Scope::Database("bank".into())));
         rights.grant(&grant(Privileges::INSERT, table("transfer")));
-        let both = Privileges::SELECT.with(Privileges::INSERT);
+        let both = Privileges::SELECT.union(Privileges::INSERT);
         assert!(rights.on("bank", Some("transfer")).has(both));
         assert!(!rights.on("bank", Some("account")).has(both));
         assert!(rights.on("bank", None).has(Privileges::SELECT));
@@ -424,7 +408,7 @@ mod tests {
         let mut rights = Rights::default();
         let scope = Scope::Database("bank".into());
         rights.grant(&grant(Privileges::all_on(&scope), scope));
-        let some = Privileges::DELETE.with(Privileges::SELECT).with(Privileges::GRANT_OPTION);
+        let some = Privileges::DELETE.union(Privileges::SELECT).union(Privileges::GRANT_OPTION);
         rights.grant(&grant(some, table("odd`one")));
         let texts: Vec<String> = rights.grants().iter().map(ToString::to_string).collect();
         let expected =

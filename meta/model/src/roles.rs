@@ -3,6 +3,7 @@
 use crate::{
     catalog::{Catalog, User},
     rights::{self, Privileges, Rights},
+    sql::quote_string,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display, Formatter};
@@ -47,14 +48,13 @@ pub enum Requirement {
 impl Requirement {
     /// What stands behind REQUIRE.
     pub fn text(&self) -> String {
-        let quoted = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
         match self {
             Self::Nothing => "NONE".to_owned(),
             Self::Tls => "SSL".to_owned(),
             Self::Certificate { subject: None, issuer: None } => "X509".to_owned(),
             Self::Certificate { subject, issuer } => {
-                let issuer = issuer.iter().map(|name| format!("ISSUER {}", quoted(name)));
-                let subject = subject.iter().map(|name| format!("SUBJECT {}", quoted(name)));
+                let issuer = issuer.iter().map(|name| format!("ISSUER {}", quote_string(name)));
+                let subject = subject.iter().map(|name| format!("SUBJECT {}", quote_string(name)));
                 issuer.chain(subject).collect::<Vec<_>>().join(" ")
             }
         }
@@ -90,7 +90,7 @@ impl<'a> Held<'a> {
     }
 
     fn union(&self, of: impl Fn(&Rights) -> Privileges) -> Privileges {
-        self.each().fold(Privileges::NONE, |all, rights| all.with(of(rights)))
+        self.each().fold(Privileges::NONE, |all, rights| all.union(of(rights)))
     }
 
     /// Whether nothing has to be asked: everything may be done.

@@ -11,7 +11,7 @@ mod table;
 
 pub use learn::{Input, WeightSource};
 
-use crate::predicate::quote_identifier;
+use crate::sql::quote_identifier;
 use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{

@@ -7,6 +7,7 @@
 //! needed to print it back; a TIME counts from zero and can be negative.
 
 use crate::key::KeyType;
+use jiff::civil::Date;
 use std::fmt::Write as _;
 
 /// Microseconds of one day.
@@ -175,15 +176,8 @@ fn clock(hours: i64, minutes: i64, seconds: i64, hours_max: i64) -> Option<i64> 
 
 /// A day that exists, in the years 1 to 9999.
 fn pack_date(year: i64, month: i64, day: i64) -> Option<i64> {
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let days = match month {
-        1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-        4 | 6 | 9 | 11 => 30,
-        2 => 28 + i64::from(leap),
-        _ => return None,
-    };
-    let exists = (1..=9_999).contains(&year) && (1..=days).contains(&day);
-    exists.then_some((year * 13 + month) * 32 + day)
+    Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
+    (year >= 1).then_some((year * 13 + month) * 32 + day)
 }
 
 /// A number of digits alone: no sign, no space.

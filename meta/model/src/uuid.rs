@@ -1,5 +1,7 @@
 //! MariaDB's UUID as a key: its bytes as they are written, and the order that servers sort them in.
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+
 /// Bytes of a UUID.
 pub(crate) const BYTES: usize = 16;
 /// Where hyphens stand in the text, by the number of bytes before them.
@@ -15,8 +17,7 @@ pub(crate) fn parse(text: &str) -> Option<[u8; BYTES]> {
             digits = digits.strip_prefix(b"-")?;
         }
         let (pair, rest) = digits.split_first_chunk::<2>()?;
-        let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|d| u8::try_from(d).ok());
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+        HEXLOWER_PERMISSIVE.decode_mut(pair, std::slice::from_mut(byte)).ok()?;
         digits = rest;
     }
     digits.is_empty().then_some(bytes)
@@ -28,7 +29,9 @@ pub(crate) fn print(bytes: &[u8], text: &mut Vec<u8>) {
         if HYPHENS.contains(&place) {
             text.push(b'-');
         }
-        text.extend([byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+        let mut digits = [0; 2];
+        HEXLOWER.encode_mut(&[*byte], &mut digits);
+        text.extend(digits);
     }
 }
 

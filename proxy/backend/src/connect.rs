@@ -122,22 +122,22 @@ fn options(
 /// behind the router's own splitting.
 fn capabilities(class: ConnClass) -> Capabilities {
     let mut wanted = Capabilities::CLIENT
-        .without(Capabilities::MULTI_STATEMENTS)
-        .without(Capabilities::DEPRECATE_EOF)
-        .without(Capabilities::SESSION_TRACK)
+        .difference(Capabilities::MULTI_STATEMENTS)
+        .difference(Capabilities::DEPRECATE_EOF)
+        .difference(Capabilities::SESSION_TRACK)
         // Only LOAD DATA answers such a request, and with what a client has sent.
-        .with(Capabilities::LOCAL_FILES);
+        .union(Capabilities::LOCAL_FILES);
     if class.deprecate_eof {
-        wanted = wanted.with(Capabilities::DEPRECATE_EOF);
+        wanted = wanted.union(Capabilities::DEPRECATE_EOF);
     }
     if class.session_track {
-        wanted = wanted.with(Capabilities::SESSION_TRACK);
+        wanted = wanted.union(Capabilities::SESSION_TRACK);
     }
     if class.extended_metadata {
-        wanted = wanted.with(Capabilities::EXTENDED_METADATA);
+        wanted = wanted.union(Capabilities::EXTENDED_METADATA);
     }
     if class.found_rows {
-        wanted = wanted.with(Capabilities::FOUND_ROWS);
+        wanted = wanted.union(Capabilities::FOUND_ROWS);
     }
     wanted
 }

@@ -1,20 +1,21 @@
 //! From a stream of events' bytes to events: checks each checksum, keeps the tables that rows events
 //! refer to, decompresses, and refuses what it does not understand.
 
-use std::collections::HashMap;
-use std::sync::Arc;
-
+use crate::{
+    compress,
+    control::{self, Checksum, Family, FormatDescription, Heartbeat, Query, Rotate},
+    error::DecodeError,
+    gtid::{
+        mariadb::{self, MariadbGtid, MariadbGtidEvent},
+        mysql::{GtidSet, MysqlGtidEvent},
+    },
+    header::{EventFlags, EventHeader, EventKind, HEADER_LENGTH, RowsKind},
+    reader::Reader,
+    rows::{RawRows, Rows},
+    table_map::TableMap,
+};
 use bytes::Bytes;
-
-use crate::compress;
-use crate::control::{self, Checksum, Family, FormatDescription, Heartbeat, Query, Rotate};
-use crate::error::DecodeError;
-use crate::gtid::mariadb::{self, MariadbGtid, MariadbGtidEvent};
-use crate::gtid::mysql::{GtidSet, MysqlGtidEvent};
-use crate::header::{EventFlags, EventHeader, EventKind, HEADER_LENGTH, RowsKind};
-use crate::reader::Reader;
-use crate::rows::{RawRows, Rows};
-use crate::table_map::TableMap;
+use std::{collections::HashMap, sync::Arc};
 
 /// The most bytes that an event may have, also after decompression: the servers' own limit on packets.
 pub const EVENT_MAX: usize = 1 << 30;
@@ -269,11 +270,11 @@ fn verified(event: &Bytes, header: EventHeader) -> Result<usize, DecodeError> {
         .ok_or(DecodeError::Truncated { field: "checksum" })?;
     let (bytes, checksum) = event.split_at(end);
     let expected = checksum.try_into().map(u32::from_le_bytes).ok();
-    let found = if header.flags.0 & EventFlags::IN_USE == 0 {
+    let found = if !header.flags.contains(EventFlags::IN_USE) {
         crc32fast::hash(bytes)
     } else {
         let mut hasher = crc32fast::Hasher::new();
-        let flags = (header.flags.0 & !EventFlags::IN_USE).to_le_bytes();
+        let flags = header.flags.difference(EventFlags::IN_USE).bits().to_le_bytes();
         hasher.update(&bytes[..HEADER_LENGTH - 2]);
         hasher.update(&flags);
         hasher.update(&bytes[HEADER_LENGTH..]);

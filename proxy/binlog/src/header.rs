@@ -3,34 +3,37 @@
 //! Sources: "Binlog Event Header" in MySQL's internals documentation, "2-Binlog Event Header" and
 //! the event pages of MariaDB's knowledge base.
 
+use crate::{error::DecodeError, reader::Reader};
+use bitflags::bitflags;
 use bytes::Bytes;
-
-use crate::error::DecodeError;
-use crate::reader::Reader;
 
 /// Bytes of a header; the same in every version that is read.
 pub const HEADER_LENGTH: usize = 19;
 
 /// Flags of a header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EventFlags(pub u16);
+pub struct EventFlags(u16);
+
+bitflags! {
+    impl EventFlags: u16 {
+        /// The file was not closed; set in the first event of the file that is written now.
+        const IN_USE = 0x01;
+        /// The event is in no file: the server made it for this reader.
+        const ARTIFICIAL = 0x20;
+        /// A reader that does not know the type may go on.
+        const IGNORABLE = 0x80;
+    }
+}
 
 impl EventFlags {
-    /// The file was not closed; set in the first event of the file that is written now.
-    pub const IN_USE: u16 = 0x01;
-    /// The event is in no file: the server made it for this reader.
-    pub const ARTIFICIAL: u16 = 0x20;
-    /// A reader that does not know the type may go on.
-    pub const IGNORABLE: u16 = 0x80;
-
     /// Whether the event is in no file.
     pub fn is_artificial(self) -> bool {
-        self.0 & Self::ARTIFICIAL != 0
+        self.contains(Self::ARTIFICIAL)
     }
 
     /// Whether a reader that does not know the type may go on.
     pub fn is_ignorable(self) -> bool {
-        self.0 & Self::IGNORABLE != 0
+        self.contains(Self::IGNORABLE)
     }
 }
 

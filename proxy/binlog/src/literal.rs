@@ -1,11 +1,9 @@
 //! Values as SQL, exact to the byte. Nothing here depends on the session's character set: strings are
 //! hexadecimal, everything else is ASCII. The session must have what [`crate::undo::SESSION`] sets.
 
-use std::fmt::Write;
-
 use crate::json::Json;
-
-const HEX: &[u8; 16] = b"0123456789abcdef";
+use data_encoding::HEXLOWER;
+use std::fmt::Write;
 
 /// A binary string.
 pub fn binary(bytes: &[u8]) -> String {
@@ -22,10 +20,7 @@ fn introduced(charset: &str, bytes: &[u8]) -> String {
     out.push('_');
     out.push_str(charset);
     out.push_str(" x'");
-    for byte in bytes {
-        out.push(char::from(HEX[usize::from(byte >> 4)]));
-        out.push(char::from(HEX[usize::from(byte & 15)]));
-    }
+    HEXLOWER.encode_append(bytes, &mut out);
     out.push('\'');
     out
 }
@@ -103,8 +98,7 @@ pub fn uuid(stored: &[u8; 16]) -> String {
         if matches!(place, 4 | 6 | 8 | 10) {
             out.push('-');
         }
-        out.push(char::from(HEX[usize::from(byte >> 4)]));
-        out.push(char::from(HEX[usize::from(byte & 15)]));
+        HEXLOWER.encode_append(&[*byte], &mut out);
     }
     out
 }
@@ -112,7 +106,7 @@ pub fn uuid(stored: &[u8; 16]) -> String {
 /// MariaDB's INET6 as text.
 pub fn inet6(stored: &[u8; 16]) -> String {
     let groups = stored.as_chunks::<2>().0.iter();
-    groups.map(|[a, b]| format!("{a:02x}{b:02x}")).collect::<Vec<_>>().join(":")
+    groups.map(|pair| HEXLOWER.encode(pair)).collect::<Vec<_>>().join(":")
 }
 
 /// MariaDB's INET4 as text.

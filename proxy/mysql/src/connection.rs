@@ -99,7 +99,7 @@ impl Connection {
     /// Connects. `UPDATE` reports matched rows, not changed rows.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Error> {
         let mut options = endpoint.options.clone();
-        options.capabilities = options.capabilities.with(Capabilities::FOUND_ROWS);
+        options.capabilities = options.capabilities.union(Capabilities::FOUND_ROWS);
         Ok(Self { backend: client::connect(&options).await.map_err(lost)? })
     }
 

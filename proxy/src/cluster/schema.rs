@@ -6,6 +6,7 @@ use shardline_backend::TextResult;
 use shardline_model::{
     catalog::{Column, UniqueKey},
     declared::TableDefinition,
+    sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{plan::TableName, utf8_literal};
 
@@ -118,11 +119,6 @@ pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<De
     Some(Definition { columns: found, unique_keys, auto_increment })
 }
 
-/// A name in backticks.
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
     let text = |value: bytes::Bytes| String::from_utf8_lossy(&value).into_owned();
     let row =
@@ -134,7 +130,7 @@ pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
 pub(crate) const WARNINGS_SQL: &[u8] = b"SHOW WARNINGS";
 
 pub(crate) fn full_name(table: &TableName) -> String {
-    format!("{}.{}", quoted(&table.database), quoted(&table.table))
+    quote_qualified(&table.database, &table.table)
 }
 
 #[cfg(test)]
@@ -179,7 +175,7 @@ mod tests {
 
     #[test]
     fn names_cannot_leave_their_quotes() {
-        assert_eq!(quoted("a`b"), "`a``b`");
+        assert_eq!(quote_identifier("a`b"), "`a``b`");
         assert_eq!(utf8_literal("a'"), "_utf8mb4 x'6127'");
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn a_refusal_carries_reason_and_hint() {
-    let refusal = Refusal { code: 1235, reason: "no.".into(), hint: "do this".into() };
+    let refusal = Refusal::new(1235, "no.", "do this");
     let error = SqlError::refused(&refusal);
     assert_eq!(error.message_text(), "no. Hint: do this");
     assert_eq!(&error.state, b"42000");

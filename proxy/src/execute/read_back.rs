@@ -2,7 +2,6 @@
 //! LAST_INSERT_ID().
 
 use crate::{
-    cluster::schema::quoted,
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -17,6 +16,7 @@ use shardline_backend::{
         system_variable_literal, user_variable_literal,
     },
 };
+use shardline_model::sql::{quote_identifier, quote_standard_string};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     template::INSERT_ID_VARIABLE,
@@ -122,7 +122,7 @@ impl ServerPart {
     }
 
     pub(crate) fn user_variable(&mut self, name: &str, value: &str) {
-        self.list.push(format!("@{} = {value}", quoted(name)));
+        self.list.push(format!("@{} = {value}", quote_identifier(name)));
         self.user_variables.push(name.to_lowercase());
     }
 
@@ -144,11 +144,11 @@ impl ServerPart {
     ) {
         let mut text = if charset_only { "CHARACTER SET " } else { "NAMES " }.to_owned();
         match charset {
-            Some(charset) => text.push_str(&format!("'{}'", charset.replace('\'', "''"))),
+            Some(charset) => text.push_str(&quote_standard_string(charset)),
             None => text.push_str("DEFAULT"),
         }
         if let Some(collation) = collation {
-            text.push_str(&format!(" COLLATE '{}'", collation.replace('\'', "''")));
+            text.push_str(&format!(" COLLATE {}", quote_standard_string(collation)));
         }
         self.list.push(text);
         (self.names, self.client) = (true, true);
@@ -214,7 +214,7 @@ impl ServerPart {
         let mut items: Vec<String> =
             variables.iter().map(|name| format!("@@session.{name}")).collect();
         for name in &self.user_variables {
-            let name = quoted(name);
+            let name = quote_identifier(name);
             items.push(format!("@{name}, COLLATION(@{name})"));
         }
         if items.is_empty() {

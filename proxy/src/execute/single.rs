@@ -413,7 +413,7 @@ impl Executor {
             }
             if run.held {
                 // Its transaction is over by now.
-                ok.status = ok.status.without(Status::IN_TRANS);
+                ok.status = ok.status.difference(Status::IN_TRANS);
             }
             let capabilities = self.client.capabilities;
             self.client.connection.queue_with(|out| match rows {

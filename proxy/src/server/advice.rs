@@ -68,7 +68,8 @@ impl Planner {
     fn plan(&mut self, seen: &Seen<'_>) -> Option<(Plan, Vec<Need>)> {
         let view = SessionView { database: seen.database, ..SessionView::default() };
         let sql = seen.sql.as_bytes();
-        let template = self.router.prepare(sql, &view, &self.catalog, &mut self.scratch).ok()?;
+        let template = self.router.prepare(sql, &view, &self.catalog, &mut self.scratch).ok();
+        let template = template.filter(|template| template.rewrite().is_none())?;
         let literals = self.scratch.literals();
         let plan = plan_alone(&template, sql, literals, &self.catalog, &Default::default()).ok()?;
         Some((plan, template.needs(sql, &view, &self.catalog).to_vec()))

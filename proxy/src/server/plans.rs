@@ -1,10 +1,10 @@
 //! How the servers would run what a statement sends them: their own EXPLAIN.
 
 use super::inside::{Inside, SeenTable};
-use crate::cluster::{context::Shared, schema::quoted};
+use crate::cluster::context::Shared;
 use futures_util::future::join_all;
 use shardline_backend::TextResult;
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, sql::quote_identifier};
 use shardline_router::plan::ShardStatement;
 use shardline_txn_driver::{control::ControlError, steps::texts};
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ async fn asked(
     }
     limited?;
     if let Some(database) = database {
-        connection.query(&format!("USE {}", quoted(database))).await?;
+        connection.query(&format!("USE {}", quote_identifier(database))).await?;
     }
     connection.query(&format!("EXPLAIN {}", String::from_utf8_lossy(&part.sql))).await
 }

@@ -133,7 +133,7 @@ impl Session {
     }
 
     fn end_portion(&mut self, status: Status) {
-        let status = self.exec.status(Position::Only).with(status);
+        let status = self.exec.status(Position::Only).union(status);
         let ok =
             OkPacket { warnings: self.exec.diagnostics.count(), ..OkPacket::with_status(status) };
         let capabilities = self.exec.client.capabilities;

@@ -23,10 +23,9 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::BackendStatement;
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use shardline_router::{
-    plan::{Plan, SessionStatement, TableName},
-    refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
+    plan::{Plan, Rewrite, SessionStatement, TableName},
     rights::Need,
     router::Scratch,
     template::BindInput,
@@ -66,10 +65,8 @@ impl Session {
         let mut scratch = Scratch::new();
         let mut text = Cow::Borrowed(sql);
         let mut template = self.template(&text, &catalog, &mut scratch).await;
-        if template
-            .as_ref()
-            .is_err_and(|error| error.number == OF_VIEW && !error.is_access_denied())
-        {
+        let rewrite = template.as_ref().ok().and_then(|template| template.rewrite());
+        if matches!(rewrite, Some((Rewrite::InlineViews, _))) {
             template = self.without_views(sql, &catalog).and_then(|(written, _)| {
                 self.check_text(sql, &catalog)?;
                 text = Cow::Owned(written);
@@ -78,24 +75,28 @@ impl Session {
         }
         let template = match template {
             Ok(template) => template,
-            Err(error) if error.number == OF_SEARCH => {
+            Err(error) => return Err(self.refusal(error, sql, &catalog).await),
+        };
+        match template.rewrite() {
+            None => {}
+            Some((Rewrite::ExpandSearch, _)) => {
                 self.check_text(sql, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
-            Err(error) if error.number == OF_PARAMETERS => {
+            Some((Rewrite::InlineParameters, _)) => {
                 // No right depends on a value.
                 let values = vec!["0"; scratch.digest().parameters];
                 self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
-            Err(error) if error.number == OF_NAMES => {
+            Some((Rewrite::ConvertNames, _)) => {
                 let examine = async |own: &mut Self, text: &[u8]| {
                     Box::pin(own.examined(text, protocol)).await
                 };
                 return self.as_utf8(sql, examine).await;
             }
-            Err(error) => return Err(self.refusal(error, sql, &catalog).await),
-        };
+            Some((Rewrite::InlineViews, refusal)) => return Err(SqlError::refused(refusal).into()),
+        }
         let parameters = template.parameter_count();
         let input = BindInput {
             sql: &text,
@@ -128,7 +129,7 @@ impl Session {
                 Arc::new(BackendStatement::local(columns))
             }
             Some(Plan::Ddl(_)) => Arc::new(BackendStatement::local(Box::default())),
-            Some(Plan::Refuse(refusal)) => {
+            Some(Plan::Rewrite(_, refusal) | Plan::Refuse(refusal)) => {
                 return Err(self.refusal(SqlError::refused(&refusal), sql, &catalog).await);
             }
             Some(
@@ -285,7 +286,7 @@ impl Session {
         if !database.eq_ignore_ascii_case("information_schema") {
             self.check_needs(&[Need::Listing { name: listed }], &catalog)?;
         }
-        let sql = format!("SELECT * FROM {} LIMIT 0", crate::cluster::schema::quoted(&name));
+        let sql = format!("SELECT * FROM {} LIMIT 0", quote_identifier(&name));
         let statement = self.prepare_on_shard(sql.as_bytes(), &catalog).await?;
         let definitions = statement
             .columns

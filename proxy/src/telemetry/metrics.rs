@@ -73,7 +73,7 @@ impl Metrics {
             Plan::Write(_) | Plan::Rehearse(_) => self.write.increment(1),
             Plan::Ddl(_) => self.ddl.increment(1),
             Plan::Session(_) => self.session.increment(1),
-            Plan::Refuse(_) => self.refused.increment(1),
+            Plan::Rewrite(..) | Plan::Refuse(_) => self.refused.increment(1),
         }
     }
 

@@ -6,7 +6,8 @@
 //! hosts may log in, neither more nor fewer, and no other account (anonymous ones, which MariaDB
 //! puts before `%`) is in its way where none was in the way of the configured one.
 
-use shardline_model::id::Incarnation;
+use data_encoding::HEXLOWER;
+use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
 
 /// What every such account's name begins with.
@@ -28,7 +29,7 @@ pub fn account_name(incarnation: Incarnation) -> String {
 pub(crate) fn random_password() -> Option<String> {
     let mut bytes = [0; PASSWORD_BYTES];
     rustls::crypto::aws_lc_rs::default_provider().secure_random.fill(&mut bytes).ok()?;
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = HEXLOWER.encode(&bytes);
     Some(digits + PASSWORD_VARIETY)
 }
 
@@ -53,13 +54,8 @@ impl Account {
 
     /// As it stands in statements.
     pub(crate) fn quoted(&self) -> String {
-        format!("{}@{}", string(&self.user), string(&self.host))
+        format!("{}@{}", quote_string(&self.user), quote_string(&self.host))
     }
-}
-
-/// A text literal; for connections whose `sql_mode` has backslashes as usual.
-pub(crate) fn string(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 /// What SHOW CREATE USER says of the configured account that its double must have too.
@@ -111,7 +107,7 @@ impl Login {
     /// CREATE USER or ALTER USER. It holds the password: not for logs.
     pub(crate) fn sql(&self, verb: &str, account: &Account, password: &str) -> String {
         let plugin = self.plugin.map(|plugin| format!("WITH {plugin} ")).unwrap_or_default();
-        let (account, password) = (account.quoted(), string(password));
+        let (account, password) = (account.quoted(), quote_string(password));
         format!("{verb} USER {account} IDENTIFIED {plugin}BY {password} {}", self.require)
     }
 

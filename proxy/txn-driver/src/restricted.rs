@@ -79,7 +79,7 @@ fn is_of_databases(privilege: &str) -> bool {
     let all = Privileges::all_on(&Scope::Database(String::new()));
     privilege == "ALL PRIVILEGES"
         || MARIADB_PRIVILEGES.contains(&privilege)
-        || Privileges::named(privilege).is_some_and(|one| all.has(one))
+        || Privileges::named(privilege).is_some_and(|one| all.contains(one))
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 //! account, its registration. What decides when is in [`crate::setup`].
 
 use crate::{
-    account::{self, Account, account_name, grant_for, missing_privileges, string},
+    account::{self, Account, account_name, grant_for, missing_privileges},
     control::{ControlConnection, ControlError, PATIENCE},
     restricted::{self, Restriction},
     setup::{Mine, SetupError},
 };
 use shardline_backend::TextResult;
-use shardline_model::id::Incarnation;
+use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
 use std::time::{Duration, Instant};
 
@@ -265,7 +265,7 @@ pub(super) async fn accounts(
     connection: &mut ControlConnection,
     incarnation: Incarnation,
 ) -> Result<Vec<Account>, ControlError> {
-    let user = string(&account_name(incarnation));
+    let user = quote_string(&account_name(incarnation));
     let sql = format!("SELECT host FROM mysql.user WHERE user = {user} LIMIT {ACCOUNTS_MAX}");
     let hosts = texts(connection.query(&sql).await?).into_iter().flatten().flatten();
     Ok(hosts.map(|host| Account::of(incarnation, &host)).collect())

@@ -1,23 +1,24 @@
 //! Entry points for fuzzing: each takes any bytes, must not panic, and checks that what was decoded is
 //! decoded again from its own encoding. `corpus/<entry>/` holds inputs that a test runs each time.
 
+use crate::{
+    attributes,
+    auth::{RsaKey, Scramble, Sha2Verifier, Verifiers},
+    capability::Capabilities,
+    column::ColumnDefinition,
+    command::Command,
+    handshake::{
+        self, AuthSwitch, ChangeUser, ClientHandshake, ClientStep, Greeting, HandshakeResponse,
+        ServerHandshake, ServerStep, client_side::Credentials, server_side::Terms,
+    },
+    packet::Deframer,
+    relay::{EndPacket, Request, ResponseTracker},
+    response::{self, EofPacket, ErrPacket, OkPacket},
+    row::{BinaryColumn, BinaryRow, TextRow},
+    statement::{Execute, LongData, PrepareOk},
+    value::ColumnType,
+};
 use bytes::{Bytes, BytesMut};
-
-use crate::attributes;
-use crate::auth::{RsaKey, Scramble, Sha2Verifier, Verifiers};
-use crate::capability::Capabilities;
-use crate::column::ColumnDefinition;
-use crate::command::Command;
-use crate::handshake::client_side::Credentials;
-use crate::handshake::server_side::Terms;
-use crate::handshake::{self, ChangeUser, ClientHandshake, Greeting, HandshakeResponse};
-use crate::handshake::{AuthSwitch, ClientStep, ServerHandshake, ServerStep};
-use crate::packet::Deframer;
-use crate::relay::{EndPacket, Request, ResponseTracker};
-use crate::response::{self, EofPacket, ErrPacket, OkPacket};
-use crate::row::{BinaryColumn, BinaryRow, TextRow};
-use crate::statement::{Execute, LongData, PrepareOk};
-use crate::value::ColumnType;
 
 /// An entry point.
 pub type Entry = fn(&[u8]);
@@ -37,7 +38,7 @@ pub const ENTRIES: [(&str, Entry); 9] = [
 
 const CAPABILITIES: [Capabilities; 3] = [
     Capabilities::SERVER,
-    Capabilities::SERVER.without(Capabilities::DEPRECATE_EOF),
+    Capabilities::SERVER.difference(Capabilities::DEPRECATE_EOF),
     Capabilities::PROTOCOL_41,
 ];
 
@@ -58,7 +59,7 @@ pub fn greeting(bytes: &[u8]) {
 
 /// A client's answer to the greeting, as a server decodes it.
 pub fn handshake_response(bytes: &[u8]) {
-    let offered = Capabilities::SERVER.with(Capabilities::SSL);
+    let offered = Capabilities::SERVER.union(Capabilities::SSL);
     if let Ok(response) = HandshakeResponse::decode(bytes, offered) {
         let mut out = BytesMut::new();
         response.encode(&mut out);
@@ -84,7 +85,7 @@ pub fn server_login(bytes: &[u8]) {
     let Ok(sha2) = Sha2Verifier::parse(&text) else { return };
     let decoy = Verifiers::Password { native: [7; 20], sha2 };
     let terms = Terms {
-        offered: Capabilities::SERVER.with(Capabilities::SSL),
+        offered: Capabilities::SERVER.union(Capabilities::SSL),
         default_plugin: crate::auth::Plugin::CachingSha2,
         confidential: false,
         tls_required: false,

@@ -5,15 +5,16 @@
 //! again together with what came later. It reads 4-byte headers and one lead byte a packet; only
 //! packets that end something are looked into. It allocates nothing.
 
+use crate::{
+    capability::Capabilities,
+    column,
+    cursor::{DecodeError, Reader},
+    packet::{HEADER_LENGTH, Header, PAYLOAD_MAX},
+    response::{EOF, ERR, LOCAL_INFILE, OK},
+    statement::PrepareOk,
+    status::Status,
+};
 use thiserror::Error;
-
-use crate::capability::Capabilities;
-use crate::column;
-use crate::cursor::{DecodeError, Reader};
-use crate::packet::{HEADER_LENGTH, Header, PAYLOAD_MAX};
-use crate::response::{EOF, ERR, LOCAL_INFILE, OK};
-use crate::statement::PrepareOk;
-use crate::status::Status;
 
 /// What was asked, as far as it decides the shape of the answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -392,7 +393,7 @@ impl ResponseTracker {
         reader.u8("OK lead")?;
         self.end.affected_rows = reader.lenenc("affected rows")?;
         self.end.last_insert_id = reader.lenenc("last insert id")?;
-        self.end.status = Status::from_bits(reader.u16("status")?);
+        self.end.status = Status::from_bits_retain(reader.u16("status")?);
         self.end.warnings = reader.u16("warnings")?;
         Ok(())
     }
@@ -403,7 +404,7 @@ impl ResponseTracker {
             return Err(DecodeError::Invalid { field: "EOF lead" }.into());
         }
         self.end.warnings = reader.u16("warnings")?;
-        self.end.status = Status::from_bits(reader.u16("status")?);
+        self.end.status = Status::from_bits_retain(reader.u16("status")?);
         Ok(())
     }
 
@@ -417,7 +418,7 @@ impl ResponseTracker {
             state = reader.array("SQLSTATE")?;
         }
         self.end.kind = EndKind::Err;
-        self.end.status = self.end.status.without(Status::MORE_RESULTS);
+        self.end.status = self.end.status.difference(Status::MORE_RESULTS);
         self.end.error = Some((code, state));
         Ok(Due::Nothing)
     }

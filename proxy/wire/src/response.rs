@@ -1,12 +1,13 @@
 //! OK, ERR and EOF packets, both directions, with and without the capabilities that change them.
 
+use crate::{
+    capability::Capabilities,
+    cursor::{DecodeError, Reader},
+    lenenc,
+    session_track::{self, SessionChange},
+    status::Status,
+};
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::capability::Capabilities;
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
-use crate::session_track::{self, SessionChange};
-use crate::status::Status;
 
 /// First byte of an OK packet.
 pub const OK: u8 = 0x00;
@@ -55,7 +56,7 @@ impl OkPacket {
 
     fn encode_led_by(&self, lead: u8, capabilities: Capabilities, out: &mut BytesMut) {
         let track = capabilities.contains(Capabilities::SESSION_TRACK) && !self.session.is_empty();
-        let mut status = self.status.without(Status::SESSION_STATE_CHANGED);
+        let mut status = self.status.difference(Status::SESSION_STATE_CHANGED);
         if track {
             status = status | Status::SESSION_STATE_CHANGED;
         }
@@ -82,7 +83,7 @@ impl OkPacket {
         }
         let affected_rows = reader.lenenc("affected rows")?;
         let last_insert_id = reader.lenenc("last insert id")?;
-        let status = Status::from_bits(reader.u16("status")?);
+        let status = Status::from_bits_retain(reader.u16("status")?);
         let warnings = reader.u16("warnings")?;
         let mut ok = Self { affected_rows, last_insert_id, status, warnings, ..Self::default() };
         if capabilities.contains(Capabilities::SESSION_TRACK) {
@@ -135,7 +136,7 @@ impl EofPacket {
             return Err(DecodeError::Invalid { field: "EOF lead" });
         }
         let warnings = reader.u16("warnings")?;
-        Ok(Self { warnings, status: Status::from_bits(reader.u16("status")?) })
+        Ok(Self { warnings, status: Status::from_bits_retain(reader.u16("status")?) })
     }
 }
 
@@ -144,7 +145,7 @@ pub fn encode_rows_end(ok: &OkPacket, capabilities: Capabilities, out: &mut Byte
     if capabilities.deprecate_eof() {
         ok.encode_as_eof(capabilities, out);
     } else {
-        let status = ok.status.without(Status::SESSION_STATE_CHANGED);
+        let status = ok.status.difference(Status::SESSION_STATE_CHANGED);
         EofPacket { warnings: ok.warnings, status }.encode(out);
     }
 }

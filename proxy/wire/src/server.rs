@@ -1,26 +1,25 @@
 //! Taking in a client: the driver of `handshake::server_side`, with time limit and error packets.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
-
+use crate::{
+    auth::{
+        Plugin, RsaError, RsaKey, Scramble, Sha2Cache, Verifiers,
+        scramble::{self, RandomError},
+    },
+    capability::Capabilities,
+    compressed::{Compressed, Method},
+    connection::{Connection, ConnectionError},
+    cursor::DecodeError,
+    forwarded::{self, Forwarded, Network},
+    handshake::{self, ChangeUser, Login, ServerHandshake, ServerStep, server_side::Terms},
+    packet::FrameError,
+    response::ErrPacket,
+    stream::Stream,
+};
 use bytes::Bytes;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 use thiserror::Error;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
-
-use crate::auth::scramble::{self, RandomError};
-use crate::auth::{Plugin, RsaError, RsaKey, Scramble, Sha2Cache, Verifiers};
-use crate::capability::Capabilities;
-use crate::compressed::{Compressed, Method};
-use crate::connection::{Connection, ConnectionError};
-use crate::cursor::DecodeError;
-use crate::forwarded::{self, Forwarded, Network};
-use crate::handshake::server_side::Terms;
-use crate::handshake::{self, ChangeUser, Login, ServerHandshake, ServerStep};
-use crate::packet::FrameError;
-use crate::response::ErrPacket;
-use crate::stream::Stream;
 
 /// Knows the accounts.
 pub trait Authenticator: Sync {
@@ -91,8 +90,8 @@ impl ServerConfig {
 
     fn terms(&self, stream: &Stream, scramble: Scramble) -> Result<Terms, RandomError> {
         let offered = match self.tls {
-            Some(_) => self.capabilities.with(Capabilities::SSL),
-            None => self.capabilities.without(Capabilities::SSL),
+            Some(_) => self.capabilities.union(Capabilities::SSL),
+            None => self.capabilities.difference(Capabilities::SSL),
         };
         Ok(Terms {
             offered,

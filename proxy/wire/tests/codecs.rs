@@ -2,13 +2,15 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use shardline_wire::response::{MESSAGE_MAX, decode_rows_end, encode_rows_end, ends_rows};
-use shardline_wire::row::{self, BinaryColumn, BinaryRow, TextRow};
-use shardline_wire::session_track::SessionChange;
-use shardline_wire::statement::{Execute, LongData, Parameter, ParameterType, encode_execute};
-use shardline_wire::temporal::{DateTime, Time};
-use shardline_wire::value::{ColumnType, Value};
-use shardline_wire::{Capabilities, ErrPacket, OkPacket, Status};
+use shardline_wire::{
+    Capabilities, ErrPacket, OkPacket, Status,
+    response::{MESSAGE_MAX, decode_rows_end, encode_rows_end, ends_rows},
+    row::{self, BinaryColumn, BinaryRow, TextRow},
+    session_track::SessionChange,
+    statement::{Execute, LongData, Parameter, ParameterType, encode_execute},
+    temporal::{DateTime, Time},
+    value::{ColumnType, Value},
+};
 
 #[derive(Clone, Debug)]
 enum Owned {
@@ -109,7 +111,7 @@ fn ok_packets_with_and_without_session_tracking() {
             OkPacket { info: info.into(), ..plain.clone() },
         );
         let with = Capabilities::SERVER;
-        let without = with.without(Capabilities::SESSION_TRACK);
+        let without = with.difference(Capabilities::SESSION_TRACK);
         for (given, capabilities, expected) in
             [(&full, with, &full), (&plain, with, &plain), (&full, without, &plain)]
         {

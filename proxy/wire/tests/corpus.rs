@@ -3,25 +3,27 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
-use std::path::{Path, PathBuf};
-
 use bytes::BytesMut;
-use proptest::prelude::*;
-use proptest::test_runner::{Config, TestRunner};
-use shardline_wire::auth::{RsaKey, Scramble};
-use shardline_wire::column::ColumnDefinition;
-use shardline_wire::command::Command;
-use shardline_wire::fuzz::{self, ENTRIES};
-use shardline_wire::handshake::response::SslRequest;
-use shardline_wire::handshake::{AuthSwitch, ChangeUser, Greeting, HandshakeResponse};
-use shardline_wire::packet;
-use shardline_wire::response::encode_rows_end;
-use shardline_wire::row::{self, BinaryColumn};
-use shardline_wire::session_track::SessionChange;
-use shardline_wire::statement::{self, Parameter, ParameterType, PrepareOk};
-use shardline_wire::temporal::{DateTime, Time};
-use shardline_wire::value::{ColumnType, Value};
-use shardline_wire::{Capabilities, EofPacket, ErrPacket, OkPacket, Status, lenenc};
+use proptest::{
+    prelude::*,
+    test_runner::{Config, TestRunner},
+};
+use shardline_wire::{
+    Capabilities, EofPacket, ErrPacket, OkPacket, Status,
+    auth::{RsaKey, Scramble},
+    column::ColumnDefinition,
+    command::Command,
+    fuzz::{self, ENTRIES},
+    handshake::{AuthSwitch, ChangeUser, Greeting, HandshakeResponse, response::SslRequest},
+    lenenc, packet,
+    response::encode_rows_end,
+    row::{self, BinaryColumn},
+    session_track::SessionChange,
+    statement::{self, Parameter, ParameterType, PrepareOk},
+    temporal::{DateTime, Time},
+    value::{ColumnType, Value},
+};
+use std::path::{Path, PathBuf};
 
 fn corpus() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus")
@@ -136,7 +138,7 @@ fn write_logins() {
     write("greeting", "switch", |out| out.extend_from_slice(&switch));
     for (name, plugin) in [("native", "mysql_native_password"), ("sha2", "caching_sha2_password")] {
         for capabilities in [Capabilities::SERVER, Capabilities::PROTOCOL_41] {
-            let name = format!("{name}_{:08x}", capabilities.bits());
+            let name = format!("{name}_{:08x}", capabilities.mysql_bits());
             let response = payload(|out| response(plugin, capabilities).encode(out));
             write("handshake_response", &name, |out| out.extend_from_slice(&response));
             let login = framed(&[&response, &[2], &[5; 256]], 0);
@@ -220,7 +222,7 @@ fn write_answers() {
         row::put_binary(out, &columns, &[Value::Int(5), date]).unwrap();
     });
     let (new, old) =
-        (Capabilities::SERVER, Capabilities::SERVER.without(Capabilities::DEPRECATE_EOF));
+        (Capabilities::SERVER, Capabilities::SERVER.difference(Capabilities::DEPRECATE_EOF));
     for (shape, capabilities) in [(0u8, new), (6, old), (0x80, new), (0x86, old)] {
         let count = payload(|out| lenenc::put_integer(out, 1));
         let definition = payload(|out| column.encode(out));

@@ -2,15 +2,19 @@
 
 use bytes::BytesMut;
 use proptest::prelude::*;
-use shardline_wire::column::ColumnDefinition;
-use shardline_wire::packet::{self, PAYLOAD_MAX};
-use shardline_wire::relay::{End, EndKind, EndPacket, RelayError, Request, ResponseTracker};
-use shardline_wire::response::encode_rows_end;
-use shardline_wire::statement::PrepareOk;
-use shardline_wire::{Capabilities, EofPacket, ErrPacket, OkPacket, Status, lenenc, row};
+use shardline_wire::{
+    Capabilities, EofPacket, ErrPacket, OkPacket, Status,
+    column::ColumnDefinition,
+    lenenc,
+    packet::{self, PAYLOAD_MAX},
+    relay::{End, EndKind, EndPacket, RelayError, Request, ResponseTracker},
+    response::encode_rows_end,
+    row,
+    statement::PrepareOk,
+};
 
 const NEW: Capabilities = Capabilities::SERVER;
-const OLD: Capabilities = Capabilities::SERVER.without(Capabilities::DEPRECATE_EOF);
+const OLD: Capabilities = Capabilities::SERVER.difference(Capabilities::DEPRECATE_EOF);
 
 #[derive(Clone, Debug)]
 enum Part {

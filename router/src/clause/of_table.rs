@@ -7,6 +7,7 @@ use shardline_model::{
     key::{KeyPart, KeyType},
     placement::Placement,
     predicate,
+    sql::quote_standard_string,
 };
 use std::collections::BTreeMap;
 
@@ -63,10 +64,10 @@ pub fn literals(key: &[KeyPart], group: &ColocationGroup) -> Vec<String> {
 pub fn literal(part: &KeyPart, key_type: &KeyType) -> String {
     match part {
         KeyPart::Text(bytes) => match std::str::from_utf8(bytes) {
-            Ok(text) => format!("'{}'", text.replace('\'', "''")),
+            Ok(text) => quote_standard_string(text),
             Err(_) => predicate::literal_sql(part, key_type),
         },
-        KeyPart::Collated(_, value) => format!("'{}'", value.text.replace('\'', "''")),
+        KeyPart::Collated(_, value) => quote_standard_string(&value.text),
         KeyPart::Integer(_) | KeyPart::Decimal(_) | KeyPart::Bytes(_) | KeyPart::Temporal(_) => {
             predicate::literal_sql(part, key_type)
         }

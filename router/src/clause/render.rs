@@ -2,7 +2,8 @@
 //! one, no word WITH, so that dumps, drivers and schema tools carry it along unharmed.
 
 use crate::plan::{ShardingClause, TableName};
-use std::fmt::Write;
+use data_encoding::HEXUPPER;
+use shardline_model::sql::quote_identifier;
 
 /// The clause as SHOW CREATE TABLE shows it: `/*!999999 SHARD BY ... */`. Tables of
 /// `database` are named without it.
@@ -61,7 +62,7 @@ pub fn render(clause: &ShardingClause, database: &str) -> String {
 }
 
 fn shard_by(text: &mut String, method: &str, columns: &[String]) {
-    let columns: Vec<String> = columns.iter().map(|column| quoted(column)).collect();
+    let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
     text.push_str(&format!("SHARD BY {method} ({})", columns.join(", ")));
 }
 
@@ -73,23 +74,18 @@ fn in_parentheses(text: &mut String, parts: Vec<String>) {
 
 fn on(text: &mut String, shard: &str) {
     text.push_str(" ON ");
-    text.push_str(&quoted(shard));
+    text.push_str(&quote_identifier(shard));
 }
 
 fn colocated(text: &mut String, table: Option<&TableName>, database: &str) {
     let Some(table) = table else { return };
     text.push_str(" COLOCATE (");
     if table.database != database && !table.database.is_empty() {
-        text.push_str(&quoted(&table.database));
+        text.push_str(&quote_identifier(&table.database));
         text.push('.');
     }
-    text.push_str(&quoted(&table.table));
+    text.push_str(&quote_identifier(&table.table));
     text.push(')');
-}
-
-/// A name in backquotes.
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 fn list_key(key: &[String]) -> String {
@@ -127,10 +123,5 @@ pub(super) fn is_temporal(text: &[u8]) -> bool {
 
 /// Upper-case hexadecimal digits.
 pub(super) fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02X}");
-    }
-    text
+    HEXUPPER.encode(bytes)
 }

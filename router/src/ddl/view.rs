@@ -10,7 +10,7 @@ use crate::{
     splice::{Edit, Splicer},
     template::alias,
 };
-use shardline_model::{catalog::Catalog, predicate::quote_identifier};
+use shardline_model::{catalog::Catalog, sql::quote_qualified};
 
 /// Options that stand before the word VIEW: shards have their own.
 const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
@@ -70,7 +70,7 @@ fn qualified(pieces: &Pieces<'_>, first: usize, database: &str, catalog: &Catalo
     let edits = calls.filter_map(|at| {
         let name = pieces.identifier(at)?;
         catalog.function(database, &name)?;
-        let text = format!("{}.{}", quote_identifier(database), quote_identifier(&name));
+        let text = quote_qualified(database, &name);
         Some(Edit { pieces: at..at + 1, text: text.into_bytes() })
     });
     let mut edits: Vec<Edit> = edits.collect();

@@ -18,7 +18,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, Table},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use sqlparser::ast::{
     Assignment, AssignmentTarget, FromTable, ObjectName, Statement, TableFactor, TableObject,
@@ -183,9 +183,9 @@ pub(super) fn assigned(statement: &Statement) -> Option<Vec<&ObjectName>> {
 
 /// ER_NONUPDATEABLE_COLUMN, as servers say it when they run the statement.
 fn not_updatable(column: &str) -> Refusal {
-    Refusal {
-        code: 1348,
-        reason: format!("Column '{column}' is not updatable"),
-        hint: "the view computes it: change the columns that it is computed from".into(),
-    }
+    Refusal::new(
+        1348,
+        format!("Column '{column}' is not updatable"),
+        "the view computes it: change the columns that it is computed from",
+    )
 }

@@ -12,7 +12,7 @@ use crate::{
     planner::modify,
     splice::{Edit, Splicer},
 };
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 use sqlparser::ast::Statement;
 
 /// The statement on the views' tables. None where it changes no view, or a name could come to mean something else.

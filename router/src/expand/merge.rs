@@ -1,7 +1,10 @@
 //! Plain views as part of a plain SELECT: their tables stand in its FROM, their conditions in its WHERE, and their
 //! columns' expressions wherever it names them. None wherever a name could come to mean something else.
 
-use super::{Reading, references::Reference, references::place};
+use super::{
+    Reading,
+    references::{Reference, place},
+};
 use crate::{
     bind::{self, Facts, column_index, column_parts, same_name},
     lexer::SqlMode,
@@ -20,7 +23,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, Table},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use sqlparser::ast::{Expr, Query, Select, SetExpr, Statement, TableFactor, Visitor};
 use std::{

@@ -1,6 +1,7 @@
 //! Literals: where they are in a text, and their values.
 
 use crate::lexer::{Scanner, Span, SqlMode, TokenKind};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_model::key::Literal;
 use std::borrow::Cow;
 
@@ -116,17 +117,9 @@ fn digits(text: &[u8]) -> &[u8] {
 }
 
 fn hex(text: &[u8]) -> Option<Vec<u8>> {
-    let digit = |b: u8| (b as char).to_digit(16).map(|d| d as u8);
     let digits = digits(text);
-    let mut bytes = Vec::with_capacity(digits.len().div_ceil(2));
-    let (first, rest) = digits.split_at(digits.len() % 2);
-    for &b in first {
-        bytes.push(digit(b)?);
-    }
-    for pair in rest.chunks_exact(2) {
-        bytes.push(digit(pair[0])? << 4 | digit(pair[1])?);
-    }
-    Some(bytes)
+    // An odd number of digits has an implied leading zero.
+    HEXLOWER_PERMISSIVE.decode(&[&b"0"[..digits.len() % 2], digits].concat()).ok()
 }
 
 fn bits(text: &[u8]) -> Option<Vec<u8>> {

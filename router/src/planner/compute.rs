@@ -293,11 +293,11 @@ impl ComputeForm {
             }
         }
         if tables.len() > TABLES_MAX {
-            return Err(Refusal {
-                code: 1116,
-                reason: format!("Too many tables; one statement can read {TABLES_MAX}"),
-                hint: "read some of them in statements of their own".into(),
-            });
+            return Err(Refusal::new(
+                1116,
+                format!("Too many tables; one statement can read {TABLES_MAX}"),
+                "read some of them in statements of their own",
+            ));
         }
         let mut needed = Needed::of(pieces);
         if let Some(called) = called {

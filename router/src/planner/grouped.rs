@@ -26,7 +26,7 @@ use crate::{
     template::{BindInput, Editor, alias},
     walk::Walk,
 };
-use shardline_model::{catalog::Column, predicate::quote_identifier};
+use shardline_model::{catalog::Column, sql::quote_qualified};
 use sqlparser::ast::{Expr, Visitor};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -123,7 +123,7 @@ fn is_more_than_plain(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
 pub(crate) const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
 
 pub(crate) fn full_name(table: &TableName) -> String {
-    format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.table))
+    quote_qualified(&table.database, &table.table)
 }
 
 /// Whether a value comes back as it was when a server is sent what another one shows of it.

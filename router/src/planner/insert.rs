@@ -443,11 +443,11 @@ fn check_counts(layout: &Layout, rows: &[Row], columns: usize) -> Result<(), Ref
     for (number, row) in rows.iter().enumerate() {
         let empty = row.values.is_empty() && layout.list_close.is_none_or(|(_, empty)| empty);
         if row.values.len() != columns && !empty {
-            return Err(Refusal {
-                code: 1136,
-                reason: format!("Column count doesn't match value count at row {}", number + 1),
-                hint: "give every listed column one value".into(),
-            });
+            return Err(Refusal::new(
+                1136,
+                format!("Column count doesn't match value count at row {}", number + 1),
+                "give every listed column one value",
+            ));
         }
     }
     Ok(())
@@ -459,10 +459,12 @@ pub(crate) fn listed_columns(head: &Head, table: &Table) -> Result<Vec<usize>, R
         return Ok((0..table.columns.len()).filter(|i| !table.columns[*i].invisible).collect());
     };
     let find = |name: &String| {
-        column_index(table, name).ok_or_else(|| Refusal {
-            code: 1054,
-            reason: format!("Unknown column '{name}' in 'field list'"),
-            hint: format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
+        column_index(table, name).ok_or_else(|| {
+            Refusal::new(
+                1054,
+                format!("Unknown column '{name}' in 'field list'"),
+                format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
+            )
         })
     };
     names.iter().map(find).collect()

@@ -24,7 +24,7 @@ use clauses::{Clauses, Item};
 use shardline_model::{
     catalog::{Table, TableKind},
     id::ShardId,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::sync::Arc;
 
@@ -75,11 +75,11 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
         (None, None) => return Err(Refusal::no_database()),
     };
     let Some(table) = find_table(context.catalog, database, &clauses.table) else {
-        return Err(Refusal {
-            code: NO_SUCH_TABLE,
-            reason: format!("Table '{database}.{}' doesn't exist", clauses.table),
-            hint: "SHOW TABLES lists them".into(),
-        });
+        return Err(Refusal::new(
+            NO_SUCH_TABLE,
+            format!("Table '{database}.{}' doesn't exist", clauses.table),
+            "SHOW TABLES lists them",
+        ));
     };
     context.refuse_index(Some(&table))?;
     if table.is_view() {
@@ -181,11 +181,11 @@ impl<'a> Fields<'a> {
         });
         let mut named = listed.chain(&clauses.assigned);
         if let Some(name) = named.find(|name| column_index(table, name).is_none()) {
-            return Err(Refusal {
-                code: NO_SUCH_COLUMN,
-                reason: format!("Unknown column '{name}' in 'field list'"),
-                hint: format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
-            });
+            return Err(Refusal::new(
+                NO_SUCH_COLUMN,
+                format!("Unknown column '{name}' in 'field list'"),
+                format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
+            ));
         }
         let is =
             |item: &Item, name: &str| matches!(item, Item::Column(one) if same_name(one, name));
@@ -194,11 +194,11 @@ impl<'a> Fields<'a> {
             Item::Variable => None,
         });
         if let Some(name) = twice {
-            return Err(Refusal {
-                code: NAMED_TWICE,
-                reason: format!("Column '{name}' specified twice"),
-                hint: "read a field that is not wanted into a variable".into(),
-            });
+            return Err(Refusal::new(
+                NAMED_TWICE,
+                format!("Column '{name}' specified twice"),
+                "read a field that is not wanted into a variable",
+            ));
         }
         Ok(Self { table, items, assigned: &clauses.assigned })
     }
@@ -303,18 +303,18 @@ impl<'a> Fields<'a> {
 
     /// The column list with one more column before the others.
     fn list_with(&self, column: &str, clauses: &Clauses) -> Edit {
-        let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
         match &clauses.list {
             Some((place, _)) => {
                 let at = place.start + 1;
-                Edit { pieces: at..at, text: format!("{},", quoted(column)).into_bytes() }
+                Edit { pieces: at..at, text: format!("{},", quote_identifier(column)).into_bytes() }
             }
             None => {
                 let names = self.items.iter().filter_map(|item| match item {
-                    Item::Column(name) => Some(quoted(name)),
+                    Item::Column(name) => Some(quote_identifier(name)),
                     Item::Variable => None,
                 });
-                let names: Vec<String> = std::iter::once(quoted(column)).chain(names).collect();
+                let names: Vec<String> =
+                    std::iter::once(quote_identifier(column)).chain(names).collect();
                 let at = clauses.list_at;
                 Edit { pieces: at..at, text: format!("({})", names.join(",")).into_bytes() }
             }

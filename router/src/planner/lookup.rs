@@ -11,7 +11,8 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
-    predicate::{self, quote_identifier},
+    predicate,
+    sql::quote_identifier,
 };
 use sqlparser::ast::Expr;
 use std::{collections::BTreeMap, sync::Arc};

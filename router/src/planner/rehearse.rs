@@ -28,7 +28,8 @@ use index::Indexed;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     id::ShardId,
-    predicate::{self, quote_identifier},
+    predicate,
+    sql::quote_identifier,
 };
 use sqlparser::ast::Statement;
 use std::sync::Arc;

@@ -110,19 +110,19 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
                 && other.name.eq_ignore_ascii_case(&bound.name)
         };
         if facts.instances[..instance].iter().any(named_alike) {
-            return Err(Refusal {
-                code: 1066,
-                reason: format!("Not unique table/alias: '{}'", bound.name),
-                hint: "give one of them an alias".into(),
-            });
+            return Err(Refusal::new(
+                1066,
+                format!("Not unique table/alias: '{}'", bound.name),
+                "give one of them an alias",
+            ));
         }
         let Some(table) = &bound.table else {
             if !bound.is_built_in {
-                return Err(Refusal {
-                    code: 1146,
-                    reason: format!("Table '{}.{}' doesn't exist", bound.database, bound.name),
-                    hint: "SHOW TABLES lists the database's tables".into(),
-                });
+                return Err(Refusal::new(
+                    1146,
+                    format!("Table '{}.{}' doesn't exist", bound.database, bound.name),
+                    "SHOW TABLES lists the database's tables",
+                ));
             }
             return Err(Refusal::not_supported(
                 format!(

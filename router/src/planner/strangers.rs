@@ -16,6 +16,7 @@ use shardline_model::{
     placement::Units,
     predicate,
     reshard::Reshard,
+    sql::quote_identifier,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -102,7 +103,7 @@ impl Strangers {
         instance: usize,
     ) -> Option<BTreeMap<ShardId, String>> {
         let bound = &facts.instances[instance];
-        let quote = predicate::quote_identifier;
+        let quote = shardline_model::sql::quote_identifier;
         let prefix = match (facts.instances.len(), bound.aliased) {
             (1, _) => String::new(),
             (_, true) => format!("{}.", quote(&bound.name)),
@@ -187,7 +188,7 @@ fn not_owned(
 
 fn key_columns(table: &Table, prefix: &str) -> Vec<String> {
     let names = table.key_column_names();
-    names.iter().map(|name| format!("{prefix}{}", predicate::quote_identifier(name))).collect()
+    names.iter().map(|name| format!("{prefix}{}", quote_identifier(name))).collect()
 }
 
 /// How a table is spread anew, if it is.

@@ -19,24 +19,24 @@ impl Asked<'_> {
     ) -> Result<(), Refusal> {
         let database =
             |name: &String, privileges| Need::Database { name: name.clone(), privileges };
-        let filled = Privileges::CREATE.with(Privileges::INSERT);
-        let moved = Privileges::ALTER.with(Privileges::DROP);
+        let filled = Privileges::CREATE.union(Privileges::INSERT);
+        let moved = Privileges::ALTER.union(Privileges::DROP);
         let replaces = Cursor { tokens, index: 0 }.are("CREATE OR REPLACE");
         let replaced = if replaces { Privileges::DROP } else { Privileges::NONE };
         match kind {
             DdlKind::CreateDatabase { name, .. } => {
-                self.add(database(name, Privileges::CREATE.with(replaced)));
+                self.add(database(name, Privileges::CREATE.union(replaced)));
             }
             DdlKind::AlterDatabase { name } => self.add(database(name, Privileges::ALTER)),
             DdlKind::DropDatabase { name, .. } => self.add(database(name, Privileges::DROP)),
             DdlKind::CreateTable { table, like, .. } => {
-                self.base_table(table, Privileges::CREATE.with(replaced));
+                self.base_table(table, Privileges::CREATE.union(replaced));
                 if let Some(like) = like {
                     self.named(like, Privileges::SELECT);
                 }
             }
             DdlKind::CreateTableAs { table, query, .. } => {
-                self.base_table(table, filled.with(replaced));
+                self.base_table(table, filled.union(replaced));
                 self.of_text(tokens.sql.get(query.clone()).unwrap_or_default())?;
             }
             DdlKind::AlterTable { table, renamed } => {
@@ -70,7 +70,7 @@ impl Asked<'_> {
                     WhereThere::Refused | WhereThere::Kept => Privileges::NONE,
                     WhereThere::Replaced | WhereThere::Needed => Privileges::DROP,
                 };
-                self.base_table(view, Privileges::CREATE_VIEW.with(replaced));
+                self.base_table(view, Privileges::CREATE_VIEW.union(replaced));
                 self.of_definer(tokens);
                 let old = self.catalog.table(&view.database, &view.table);
                 if let (WhereThere::Needed, Some(old)) =
@@ -147,7 +147,7 @@ impl Asked<'_> {
         let privileges = match statement {
             RoutineStatement::Create { or_replace: false, .. } => Privileges::CREATE_ROUTINE,
             RoutineStatement::Create { or_replace: true, .. } => {
-                Privileges::CREATE_ROUTINE.with(Privileges::ALTER_ROUTINE)
+                Privileges::CREATE_ROUTINE.union(Privileges::ALTER_ROUTINE)
             }
             RoutineStatement::Drop { .. } => Privileges::ALTER_ROUTINE,
         };
@@ -193,7 +193,7 @@ impl Asked<'_> {
     pub(super) fn of_shown_definition(&mut self, name: &TableName) {
         let table = self.catalog.table(&name.database, &name.table);
         match table.is_some_and(|table| table.is_view()) {
-            true => self.base_table(name, Privileges::SHOW_VIEW.with(Privileges::SELECT)),
+            true => self.base_table(name, Privileges::SHOW_VIEW.union(Privileges::SELECT)),
             false => self.any_on_table(name),
         }
     }

@@ -59,7 +59,7 @@ impl Asked<'_> {
                 self.everywhere(Privileges::FILE);
             }
             if let Some(list) = merged_tables(&pieces, index) {
-                let all = Privileges::SELECT.with(Privileges::UPDATE).with(Privileges::DELETE);
+                let all = Privileges::SELECT.union(Privileges::UPDATE).union(Privileges::DELETE);
                 for item in pieces.split_commas(list) {
                     self.of_table_at(&pieces, item.start, database, all);
                 }

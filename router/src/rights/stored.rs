@@ -18,7 +18,7 @@ use shardline_model::{
 };
 
 /// The privileges that change rows.
-const WRITES: Privileges = Privileges::INSERT.with(Privileges::UPDATE).with(Privileges::DELETE);
+const WRITES: Privileges = Privileges::INSERT.union(Privileges::UPDATE).union(Privileges::DELETE);
 
 /// Appends what the views and functions among `needs` need in turn. Each need is followed once, so
 /// this ends also where definitions refer to each other.
@@ -26,7 +26,7 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
     let base = catalog.under.as_deref().unwrap_or(catalog);
     // LOCK TABLES needs its privilege on every table that it reaches.
     let locks = needs.iter().any(
-        |need| matches!(need, Need::Table { privileges, .. } if privileges.has(Privileges::LOCK_TABLES)),
+        |need| matches!(need, Need::Table { privileges, .. } if privileges.contains(Privileges::LOCK_TABLES)),
     );
     let mut next = 0;
     while let Some(need) = needs.get(next).cloned() {
@@ -43,10 +43,10 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
                 else {
                     continue;
                 };
-                let writes = privileges.without(Privileges::ALL.without(WRITES));
-                let shows =
-                    privileges.has(Privileges::SHOW_VIEW) || privileges.has(Privileges::CREATE);
-                if shows || (writes.is_none() && !privileges.has(Privileges::SELECT)) {
+                let writes = privileges.difference(Privileges::ALL.difference(WRITES));
+                let shows = privileges.contains(Privileges::SHOW_VIEW)
+                    || privileges.contains(Privileges::CREATE);
+                if shows || (writes.is_empty() && !privileges.contains(Privileges::SELECT)) {
                     continue;
                 }
                 (Some(definer), view.or(Some(name.clone())), of_view(table, writes, mode, base))
@@ -64,7 +64,7 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
         // The first need is that the definer exists.
         for mut need in std::iter::once(Need::Everywhere(Privileges::NONE)).chain(inner) {
             if let (true, Need::Table { privileges, .. }) = (locks, &mut need) {
-                *privileges = privileges.with(Privileges::LOCK_TABLES);
+                *privileges = privileges.union(Privileges::LOCK_TABLES);
             }
             // MariaDB locks a function's tables with the privileges of the session.
             let by_session =
@@ -111,7 +111,7 @@ impl Asked<'_> {
             let Need::Nested { need, .. } = need else { continue };
             let Need::Table { name, mut privileges } = *need else { continue };
             if self.catalog.table(&name.database, &name.table).is_some_and(|one| one.is_view()) {
-                privileges = privileges.with(Privileges::SHOW_VIEW);
+                privileges = privileges.union(Privileges::SHOW_VIEW);
             }
             let need = Need::Table { name, privileges }.into();
             self.add(Need::Nested { account: None, view: Some(view.clone()), need });
@@ -129,7 +129,7 @@ fn of_view(view: &Table, writes: Privileges, mode: SqlMode, catalog: &Catalog) -
     let Some((mut needs, pieces)) = read.zip(Pieces::of(select.as_bytes(), sql_mode).ok()) else {
         return vec![Need::Everywhere(Privileges::ALL)];
     };
-    if !writes.is_none() {
+    if !writes.is_empty() {
         let tables = places::tables(&pieces);
         let outer = tables.iter().filter(|name| !is_in_subquery(&pieces, name.start));
         let names = outer.filter_map(|name| places::named(&pieces, name, Some(&view.database)));

@@ -97,7 +97,7 @@ pub(crate) fn rights(lines: &[impl AsRef<str>]) -> Result<Rights, Refusal> {
         }
         let mut grant = grant(&mut cursor, None)?;
         if cursor.accept("WITH GRANT OPTION") {
-            grant.privileges = grant.privileges.with(Privileges::GRANT_OPTION);
+            grant.privileges = grant.privileges.union(Privileges::GRANT_OPTION);
         }
         end(&cursor)?;
         rights.grant(&grant);
@@ -317,7 +317,7 @@ fn granted(
     let to = list(cursor, login)?;
     cursor.accept("REQUIRE NONE");
     if cursor.accept("WITH GRANT OPTION") {
-        grant.privileges = grant.privileges.with(Privileges::GRANT_OPTION);
+        grant.privileges = grant.privileges.union(Privileges::GRANT_OPTION);
     }
     Ok(AccountStatement::Grant { grant, to })
 }
@@ -359,7 +359,7 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
         cursor.accept("PRIVILEGES");
     } else {
         loop {
-            privileges = privileges.with(privilege(cursor)?);
+            privileges = privileges.union(privilege(cursor)?);
             if !cursor.accept_kind(TokenKind::Comma) {
                 break;
             }
@@ -376,12 +376,12 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
     }
     cursor.accept("TABLE");
     let scope = scope(cursor, database)?;
-    let possible = Privileges::all_on(&scope).with(Privileges::GRANT_OPTION);
+    let possible = Privileges::all_on(&scope).union(Privileges::GRANT_OPTION);
     if all {
         privileges = Privileges::all_on(&scope);
     }
-    let wrong = privileges.without(possible);
-    if wrong.is_none() {
+    let wrong = privileges.difference(possible);
+    if wrong.is_empty() {
         return Ok(Grant { privileges, scope });
     }
     let (code, hint) = match scope {
@@ -389,7 +389,7 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
         Scope::Database(_) | Scope::Everywhere => (NOT_ON_DATABASES, "grant it ON *.*"),
     };
     let reason = format!("{} is not granted on {scope}", wrong.names().join(", "));
-    Err(Refusal { code, reason, hint: hint.into() })
+    Err(Refusal::new(code, reason, hint))
 }
 
 /// One privilege's name, of one or several words.

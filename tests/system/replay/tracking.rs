@@ -58,7 +58,7 @@ async fn answer(backend: &mut Backend, sql: &str) -> Result<OkPacket> {
     ensure!(packet.first() == Some(&response::OK), "{sql}: {:?}", ErrPacket::decode(&packet));
     let mut ok = OkPacket::decode(&packet, backend.capabilities)?;
     // This flag depends on a server's plan.
-    ok.status = ok.status.without(Status::NO_INDEX_USED);
+    ok.status = ok.status.difference(Status::NO_INDEX_USED);
     // A server lists variables in the order of its hash table.
     ok.session.sort_by_key(|change| format!("{change:?}"));
     Ok(ok)

@@ -4,6 +4,7 @@ use crate::{
     call::{Call, Reply},
     endpoint::{Endpoint, QueryParameter, Rule},
 };
+use data_encoding::HEXLOWER_PERMISSIVE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, secret::hex};
@@ -72,11 +73,7 @@ impl AuditView {
     pub fn line(&self) -> Option<AuditLine> {
         let phases = [AuditPhase::Asked, AuditPhase::Done, AuditPhase::Refused];
         let phase = phases.into_iter().find(|phase| phase.name() == self.phase)?;
-        let byte = |at: usize| u8::from_str_radix(self.hash.get(2 * at..2 * at + 2)?, 16).ok();
-        let mut hash = [0; 32];
-        for (at, place) in hash.iter_mut().enumerate() {
-            *place = byte(at)?;
-        }
+        let hash = HEXLOWER_PERMISSIVE.decode(self.hash.as_bytes()).ok()?.try_into().ok()?;
         let note = AuditNote {
             unix_s: self.unix_s,
             user: self.user.clone(),

@@ -7,9 +7,9 @@ use super::{
     record::{Base, Form},
     tools::{LoginFile, Tool},
 };
-use shardline_admin::{error::OperationError, server::quoted};
+use shardline_admin::error::OperationError;
 use shardline_local::{Account, Programs, account::LOOPBACK, template::running_as_root};
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, sql::quote_string};
 use std::{
     fs::{self, DirBuilder, File},
     io::{self, Write},
@@ -65,7 +65,7 @@ impl Room {
     /// Starts a server on the files, which runs these lines and ends. All that they have, as a set of transactions.
     fn run(&self, mut server: Command, sql: &str) -> Result<String, OperationError> {
         let (script, has) = (self.0.join("start.sql"), self.0.join("has"));
-        let told = quoted(&has.display().to_string());
+        let told = quote_string(&has.display().to_string());
         let sql = format!("{sql}SELECT @@global.gtid_executed INTO DUMPFILE {told};\nSHUTDOWN;\n");
         fs::write(&script, sql).map_err(|error| disk(&script, &error))?;
         server.args(ALONE).env_remove("NOTIFY_SOCKET");
@@ -122,8 +122,10 @@ pub(super) fn take(
     let login = LoginFile::write(&path, source.address, source.account, kit.dialect)?;
     let mut client = kit.command(Tool::Client)?;
     client.arg(login.argument());
-    let sql =
-        format!("CLONE LOCAL DATA DIRECTORY = {};", quoted(&room.data().display().to_string()));
+    let sql = format!(
+        "CLONE LOCAL DATA DIRECTORY = {};",
+        quote_string(&room.data().display().to_string())
+    );
     run(Tool::MysqlClient, client, &room.0.join("said"), |mut stdin| {
         stdin.write_all(sql.as_bytes())
     })?;

@@ -8,7 +8,7 @@ use super::{
 use crate::logical::part::digits;
 use sha2::{Digest, Sha256};
 use shardline_admin::{dialect::Dialect, error::OperationError};
-use shardline_binlog::gtid::executed::Reach;
+use shardline_binlog::{Position, gtid::executed::Reach};
 use shardline_model::{catalog::ServerAddress, id::ShardId};
 use shardline_mysql::account::Account;
 use std::{
@@ -40,9 +40,6 @@ const STATEMENTS: [&str; 7] = [
     "--databases",
 ];
 
-/// A file of a server's log and a position in it.
-pub type LogPlace = (String, u64);
-
 /// The databases that a dump has.
 pub fn is_dumped(database: &str) -> bool {
     !SYSTEM.contains(&database)
@@ -71,7 +68,7 @@ impl<W: Write> Write for Hashed<W> {
 /// Where a server's log was when it was copied.
 pub(super) enum Stood {
     /// MariaDB's programs say a place in it.
-    At(LogPlace),
+    At(Position),
     /// MySQL's say all that was in it.
     Had(Reach),
 }
@@ -161,7 +158,7 @@ pub(super) fn compressed<T>(
 }
 
 /// Copies a dump; where its server's log was, as it says at its head.
-pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option<LogPlace>> {
+pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option<Position>> {
     let (mut said, mut line, mut at) = (BufReader::with_capacity(1 << 20, said), Vec::new(), None);
     for _ in 0..HEAD_LINES_MAX {
         line.clear();
@@ -200,17 +197,17 @@ fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<Reac
 }
 
 /// `-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;`
-fn log_place(line: &str) -> Option<LogPlace> {
+fn log_place(line: &str) -> Option<Position> {
     let (file, rest) = line.strip_prefix(WHERE)?.split_once('\'')?;
     let digits = rest.strip_prefix(", MASTER_LOG_POS=")?.trim_end().strip_suffix(';')?;
-    Some((file.to_owned(), digits.parse().ok()?))
+    Some(Position { file: file.to_owned(), offset: digits.parse().ok()? })
 }
 
 /// `... binlog position: filename 'binlog.000001', position '920', GTID of the last change '0-7-4'`
-fn copied_place(line: &str) -> Option<LogPlace> {
+fn copied_place(line: &str) -> Option<Position> {
     let (file, rest) = line.split_once("binlog position: filename '")?.1.split_once('\'')?;
     let digits = rest.strip_prefix(", position '")?.split_once('\'')?.0;
-    Some((file.to_owned(), digits.parse().ok()?))
+    Some(Position { file: file.to_owned(), offset: digits.parse().ok()? })
 }
 
 /// Refuses a dump whose file is not what was written.

@@ -19,6 +19,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{ServerAddress, Shard},
     id::ShardId,
+    sql::quote_string,
 };
 use shardline_mysql::{
     account::{Account, endpoint},
@@ -300,7 +301,7 @@ async fn before(
         return Ok(Reach::Mariadb(position.unwrap_or_default()));
     }
     // Its second event says so: log, place, kind, server, end, text.
-    let file = shardline_admin::server::quoted(file);
+    let file = quote_string(file);
     let events = server.texts(&format!("SHOW BINLOG EVENTS IN {file} LIMIT 2")).await?;
     let says = |row: &Vec<String>| row.get(2).is_some_and(|kind| kind == "Previous_gtids");
     let text = events.into_iter().find(says).and_then(|row| row.into_iter().nth(5));
@@ -314,7 +315,7 @@ pub async fn position(
     file: &str,
     offset: u64,
 ) -> Result<Option<GtidPosition>, OperationError> {
-    let file = shardline_admin::server::quoted(file);
+    let file = quote_string(file);
     let rows = server.rows(&format!("SELECT BINLOG_GTID_POS({file}, {offset})")).await?;
     let Some(Some(text)) = rows.into_iter().next().and_then(|row| row.into_iter().next()) else {
         return Ok(None);

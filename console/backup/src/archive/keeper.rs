@@ -13,7 +13,7 @@ use crate::logical::crew::Crew;
 use parking_lot::Mutex;
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::Shutdown;
-use shardline_binlog::gtid::executed::Reach;
+use shardline_binlog::{Position, gtid::executed::Reach};
 use shardline_meta_client::MetaClient;
 use shardline_model::{catalog::ServerAddress, id::ShardId};
 use shardline_mysql::account::Account;
@@ -230,7 +230,7 @@ impl Dumps {
         let broken = |error| OperationError::failed("broken", format!("a dump ended: {error}"));
         let (base, stood) = dumped.await.map_err(broken)??;
         let has = match stood {
-            Stood::At((file, offset)) => {
+            Stood::At(Position { file, offset }) => {
                 Reach::Mariadb(position(&mut server, &file, offset).await?.unwrap_or_default())
             }
             Stood::Had(has) => has,

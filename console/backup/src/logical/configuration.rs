@@ -6,6 +6,7 @@ use super::{
     part::PartWriter,
     store::{Draft, Kept},
 };
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{
     error::OperationError,
@@ -80,12 +81,7 @@ fn row(item: &Item) -> io::Result<Vec<u8>> {
 fn item(row: &[u8]) -> io::Result<Item> {
     let digits = row.strip_prefix(b"(x'").and_then(|row| row.strip_suffix(b"')"));
     let digits = digits.ok_or_else(|| io::Error::other("a row of another form"))?;
-    let byte = |pair: &[u8]| {
-        let pair = std::str::from_utf8(pair).ok()?;
-        u8::from_str_radix(pair, 16).ok()
-    };
-    let text: Option<Vec<u8>> = digits.chunks(2).map(byte).collect();
-    Ok(serde_json::from_slice(&text.unwrap_or_default())?)
+    Ok(serde_json::from_slice(&HEXLOWER_PERMISSIVE.decode(digits).unwrap_or_default())?)
 }
 
 /// Everything that a backup has.

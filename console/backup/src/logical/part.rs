@@ -8,6 +8,7 @@ use super::{
     seal::{Identities, Recipients, Sealed},
     store::Output,
 };
+use data_encoding::HEXLOWER;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
@@ -98,7 +99,7 @@ impl PartEntry {
 
 /// The digits of a hash.
 pub fn digits(hash: &[u8]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(hash)
 }
 
 /// Writes a file.

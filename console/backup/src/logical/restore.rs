@@ -14,7 +14,10 @@ use super::{
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
-use shardline_model::{catalog::Catalog, predicate::quote_identifier};
+use shardline_model::{
+    catalog::Catalog,
+    sql::{quote_identifier, quote_qualified},
+};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -192,8 +195,7 @@ async fn conclude(
     manifest: &Manifest,
 ) -> Result<Vec<String>, OperationError> {
     for table in &manifest.tables {
-        let name =
-            format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.name));
+        let name = quote_qualified(&table.database, &table.name);
         let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}")).await?;
         let counted = counted.first().and_then(|row| row.first()).cloned().unwrap_or_default();
         if counted != table.content.rows.to_string() {

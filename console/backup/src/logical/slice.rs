@@ -7,7 +7,7 @@ use super::{
     value::Form,
 };
 use shardline_admin::error::OperationError;
-use shardline_model::{catalog::Table, predicate::quote_identifier};
+use shardline_model::{catalog::Table, sql::quote_identifier};
 
 /// Bytes of a slice, by the servers' estimate.
 const SLICE_BYTES: u64 = 32 << 20;

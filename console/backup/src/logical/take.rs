@@ -20,7 +20,7 @@ use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, Table},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::{
     collections::{BTreeMap, VecDeque},

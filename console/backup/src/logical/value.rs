@@ -1,9 +1,8 @@
 //! Rows as text: what is selected of a column so that nothing is lost, and the literal that gives the value again. A
 //! row is one line whatever it holds, and says the same on every server. Pure.
 
-use shardline_model::{catalog::Column, predicate::quote_identifier};
-
-const HEX: &[u8; 16] = b"0123456789abcdef";
+use data_encoding::HEXLOWER;
+use shardline_model::{catalog::Column, sql::quote_identifier};
 
 /// How a column's values are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,10 +64,7 @@ impl Form {
             Form::Text => push_text(out, value),
             Form::Bytes => {
                 out.extend_from_slice(b"x'");
-                for byte in value {
-                    out.push(HEX[usize::from(byte >> 4)]);
-                    out.push(HEX[usize::from(byte & 15)]);
-                }
+                out.extend_from_slice(HEXLOWER.encode(value).as_bytes());
                 out.push(b'\'');
             }
         }

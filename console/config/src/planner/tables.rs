@@ -6,8 +6,8 @@ use crate::step::{By, Kind, Step};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind, TableRule},
     placement::Placement,
-    predicate::quote_identifier,
     rule::matches,
+    sql::quote_identifier,
 };
 use shardline_router::{
     clause::of_table::clause_text,

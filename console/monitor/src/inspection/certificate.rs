@@ -1,71 +1,18 @@
-//! When a certificate ends: its validity is read out of the file, nothing else is understood (RFC 5280, 4.1).
+//! Reads the expiry time of a certificate, from a PEM file or from a server's status variable.
 
-use shardline_admin::time::unix_s;
-use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
-
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const MONTHS: [&str; 12] =
-    ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+use shardline_admin::time::parse_s;
+use x509_parser::pem::Pem;
 
 /// The end of the first certificate of a PEM file, in seconds since 1970.
 pub fn end_of_pem(pem: &[u8]) -> Option<u64> {
-    end_of_der(&CertificateDer::from_pem_slice(pem).ok()?)
+    let mut blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
+    let block = blocks.find(|block| block.label == "CERTIFICATE")?;
+    block.parse_x509().ok()?.validity().not_after.timestamp().try_into().ok()
 }
 
 /// The end as a server tells it: `Dec 18 15:29:00 2027 GMT`.
 pub fn end_of_text(text: &str) -> Option<u64> {
-    let mut words = text.split_whitespace();
-    let month = words.next()?;
-    let month = MONTHS.iter().position(|known| *known == month)? as u64 + 1;
-    let day = words.next()?.parse().ok()?;
-    let mut clock = words.next()?.split(':').map(|part| part.parse::<u64>().ok());
-    let clock = [clock.next()??, clock.next()??, clock.next()??];
-    unix_s(words.next()?.parse().ok()?, month, day, clock)
-}
-
-fn end_of_der(der: &[u8]) -> Option<u64> {
-    let certificate = content(der, SEQUENCE)?;
-    let mut rest = content(certificate, SEQUENCE)?;
-    if rest.first() == Some(&VERSION) {
-        rest = element(rest)?.2;
-    }
-    // Its number, the kind of its signature, and who issued it.
-    for _ in 0..3 {
-        rest = element(rest)?.2;
-    }
-    let validity = content(rest, SEQUENCE)?;
-    let (tag, end, _) = element(element(validity)?.2)?;
-    let text = std::str::from_utf8(end).ok()?.strip_suffix('Z')?;
-    let two = |at: usize| text.get(at..at + 2)?.parse::<u64>().ok();
-    let (year, at) = match tag {
-        UTC_TIME => (two(0)? + if two(0)? < 50 { 2_000 } else { 1_900 }, 2),
-        GENERALIZED_TIME => (two(0)? * 100 + two(2)?, 4),
-        _ => return None,
-    };
-    unix_s(year, two(at)?, two(at + 2)?, [two(at + 4)?, two(at + 6)?, two(at + 8)?])
-}
-
-fn content(bytes: &[u8], wanted: u8) -> Option<&[u8]> {
-    element(bytes).filter(|(tag, ..)| *tag == wanted).map(|(_, content, _)| content)
-}
-
-/// The first element: its tag, its content, and what stands behind it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, first) = (*bytes.first()?, *bytes.get(1)?);
-    let (length, start) = match first {
-        0..=0x7f => (usize::from(first), 2),
-        0x81..=0x84 => {
-            let digits = usize::from(first & 0x7f);
-            let length = bytes.get(2..2 + digits)?;
-            (length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), 2 + digits)
-        }
-        _ => return None,
-    };
-    let end = start.checked_add(length)?;
-    Some((tag, bytes.get(start..end)?, &bytes[end..]))
+    parse_s("%b %d %H:%M:%S %Y GMT", text.trim())
 }
 
 #[cfg(test)]
@@ -83,7 +30,6 @@ mod tests {
             assert_eq!(end_of_pem(pem.as_bytes()), Some(wanted), "{year}");
         }
         assert_eq!(end_of_pem(b"nothing"), None);
-        assert_eq!(end_of_der(&[0x30, 0x84, 0xff, 0xff, 0xff, 0xff]), None);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! type and collation again. All of them are ASCII and mean the same in every sql_mode
 //! and character set.
 
-use data_encoding::HEXLOWER;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
     value::{ColumnType, Layout},
@@ -46,11 +46,7 @@ impl SqlLiteral {
     /// A text's characters, where it was made of one; the literal itself otherwise.
     pub fn plain_text(&self) -> std::borrow::Cow<'_, str> {
         let digits = self.0.strip_prefix("_utf8mb4 x'").and_then(|rest| rest.split('\'').next());
-        let byte = |pair: &[u8; 2]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let bytes = digits.and_then(|digits| {
-            let (pairs, _) = digits.as_bytes().as_chunks::<2>();
-            pairs.iter().map(byte).collect::<Option<Vec<u8>>>()
-        });
+        let bytes = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok());
         match bytes {
             Some(bytes) => String::from_utf8_lossy(&bytes).into_owned().into(),
             None => self.0.trim_matches('\'').into(),

@@ -57,7 +57,7 @@ fn the_files_first_event_decides_on_checksums() {
 #[test]
 fn the_flag_of_an_open_file_is_not_in_its_checksum() {
     let mut bytes = event(15, 0, &format_body(1), true).to_vec();
-    bytes[17] |= EventFlags::IN_USE as u8;
+    bytes[17] |= EventFlags::IN_USE.bits() as u8;
     assert!(decoder().decode(Bytes::from(bytes)).is_ok());
 }
 
@@ -66,10 +66,10 @@ fn unknown_events_are_errors_unless_they_may_be_ignored() {
     let mut decoder = decoder();
     let error = decoder.decode(event(200, 0, &[], true)).expect_err("unknown");
     assert_eq!(error, DecodeError::UnknownEvent { kind: 200, end: 9 });
-    let ignored = decoder.decode(event(200, EventFlags::IGNORABLE, &[], true));
+    let ignored = decoder.decode(event(200, EventFlags::IGNORABLE.bits(), &[], true));
     assert!(matches!(ignored, Ok(Event { body: Body::Nothing, .. })));
     for (kind, word) in [(39, "PARTIAL_JSON"), (38, "XA"), (13, "ROW")] {
-        let error = decoder.decode(event(kind, EventFlags::IGNORABLE, &[], true));
+        let error = decoder.decode(event(kind, EventFlags::IGNORABLE.bits(), &[], true));
         let text = error.expect_err("refused").to_string();
         assert!(text.contains(word), "{text}");
     }

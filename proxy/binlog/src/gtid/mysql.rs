@@ -2,15 +2,14 @@
 //!
 //! Source: the comments on `Gtid_event`, `Gtid_set::encode` and the serialization library in MySQL.
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
-
+use crate::{
+    error::DecodeError,
+    header::{EventHeader, EventKind, HEADER_LENGTH},
+    reader::{Reader, text},
+};
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::error::DecodeError;
-use crate::header::{EventHeader, EventKind, HEADER_LENGTH};
-use crate::reader::{Reader, text};
+use data_encoding::HEXLOWER_PERMISSIVE;
+use std::{collections::BTreeMap, fmt, str::FromStr};
 
 /// The longest tag.
 const TAG_MAX: usize = 32;
@@ -28,12 +27,7 @@ pub struct Source {
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, byte) in self.uuid.iter().enumerate() {
-            if matches!(place, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
+        f.write_str(&crate::literal::uuid(&self.uuid))?;
         if self.tag.is_empty() { Ok(()) } else { write!(f, ":{}", self.tag) }
     }
 }
@@ -329,18 +323,7 @@ impl FromStr for GtidSet {
 /// A server's UUID from its text.
 pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
-    let (pairs, rest) = digits.as_chunks::<2>();
-    let mut uuid = [0; 16];
-    if pairs.len() != uuid.len() || !rest.is_empty() {
-        return None;
-    }
-    for (byte, pair) in uuid.iter_mut().zip(pairs) {
-        if !pair.iter().all(u8::is_ascii_hexdigit) {
-            return None;
-        }
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(uuid)
+    HEXLOWER_PERMISSIVE.decode(&digits).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
 //! A column's value as a condition that only the very same value meets, and as what is written.
 
+use super::{definition::ColumnDefinition, sql_type::SqlType};
+use crate::{
+    json::Json,
+    literal,
+    value::{Value, padded},
+};
 use bytes::Bytes;
-
-use super::definition::ColumnDefinition;
-use super::sql_type::SqlType;
-use crate::json::Json;
-use crate::literal;
-use crate::value::Value;
-use crate::value::padded;
+use data_encoding::HEXUPPER;
 
 /// Why a value has no expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,7 +159,7 @@ pub(super) fn readable(column: &ColumnDefinition, value: &Value) -> String {
         (
             SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector,
             Value::Bytes(bytes),
-        ) => bytes.iter().map(|byte| format!("{byte:02X}")).collect(),
+        ) => HEXUPPER.encode(bytes),
         (_, Value::Float(number)) => f64::from(*number).to_string(),
         (_, Value::Double(number)) => number.to_string(),
         (_, value) => match written(column, value) {

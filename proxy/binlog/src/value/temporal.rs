@@ -1,9 +1,8 @@
 //! Dates, spans and moments as row images hold them, and their texts as the servers print them.
 
+use crate::{error::DecodeError, reader::Reader};
+use jiff::tz::Offset;
 use std::fmt;
-
-use crate::error::DecodeError;
-use crate::reader::Reader;
 
 /// A calendar day. Zeros in any part are values of their own (`0000-00-00`, `2026-00-00`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -93,18 +92,9 @@ impl Date {
 
     /// The day that many days after 1970-01-01.
     fn from_days(days: u32) -> Self {
-        // Years begin in March here, so that the leap day is the last one.
-        let days = days + 719_468;
-        let era = days / 146_097;
-        let day_of_era = days % 146_097;
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let shifted = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-        let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-        let year = year_of_era + era * 400 + u32::from(month <= 2);
-        Self { year: year as u16, month: month as u8, day: day as u8 }
+        let at = jiff::Timestamp::from_second(i64::from(days) * 86_400).unwrap_or_default();
+        let date = Offset::UTC.to_datetime(at);
+        Self { year: date.year() as u16, month: date.month() as u8, day: date.day() as u8 }
     }
 }
 

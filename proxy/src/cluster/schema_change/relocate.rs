@@ -9,7 +9,7 @@ use super::shards::{self, ShardFailure};
 use crate::{
     cluster::{
         context::Shared,
-        schema::{TextRow, quoted, texts},
+        schema::{TextRow, texts},
         stream::{next_row, open_rows},
     },
     error::{SqlError, failure::BackendFailure},
@@ -25,6 +25,7 @@ use shardline_model::{
     id::ShardId,
     predicate,
     server_collation::ServerCollation,
+    sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::utf8_literal;
 use shardline_txn_driver::{control::DUPLICATE, fault::point};
@@ -205,14 +206,15 @@ impl<'a> Servers<'a> {
         let name = full_name(table);
         if self.catalog.is_global_index(table.id) {
             let modify = |column: &Column| {
-                format!("MODIFY {} {} NOT NULL", quoted(&column.name), type_sql(column))
+                format!("MODIFY {} {} NOT NULL", quote_identifier(&column.name), type_sql(column))
             };
             let changes: Vec<String> = table.columns.iter().map(modify).collect();
             self.on_all(&format!("ALTER TABLE {name} {}", changes.join(","))).await?;
         }
         let values: Vec<(&Column, String)> =
             stored(table).map(|column| (column, value(column))).collect();
-        let names: Vec<String> = stored(table).map(|column| quoted(&column.name)).collect();
+        let names: Vec<String> =
+            stored(table).map(|column| quote_identifier(&column.name)).collect();
         let owner = self.owner_sql(table);
         let is_misplaced = |shard: ShardId| format!("{owner} <> {}", shard.0);
         // The check has shown that only an identical row can be replaced.
@@ -359,7 +361,7 @@ fn retried((shard, failure): Failed) -> Failed {
 }
 
 fn full_name(table: &Table) -> String {
-    format!("{}.{}", quoted(&table.database), quoted(&table.name))
+    quote_qualified(&table.database, &table.name)
 }
 
 fn stored(table: &Table) -> impl Iterator<Item = &Column> {
@@ -367,22 +369,23 @@ fn stored(table: &Table) -> impl Iterator<Item = &Column> {
 }
 
 fn type_sql(column: &Column) -> String {
-    let collation = column.collation.as_deref().map(|name| format!(" COLLATE {}", quoted(name)));
+    let collation =
+        column.collation.as_deref().map(|name| format!(" COLLATE {}", quote_identifier(name)));
     format!("{}{}", column.column_type, collation.unwrap_or_default())
 }
 
 /// A column in its corrected collation, which a global index's table does not have yet.
 fn collated(column: &Column) -> String {
     match column.collation.as_deref().and_then(ServerCollation::named) {
-        Some(collation) => format!("({})", collation.convert_sql(&quoted(&column.name))),
-        None => quoted(&column.name),
+        Some(collation) => format!("({})", collation.convert_sql(&quote_identifier(&column.name))),
+        None => quote_identifier(&column.name),
     }
 }
 
 /// What is selected of a column. A FLOAT is printed with all its digits only as a DOUBLE.
 fn value(column: &Column) -> String {
     match column.column_type.starts_with("float") {
-        true => format!("{} + 0e0", quoted(&column.name)),
+        true => format!("{} + 0e0", quote_identifier(&column.name)),
         false => collated(column),
     }
 }

@@ -3,10 +3,7 @@
 
 use super::settings;
 use crate::{
-    cluster::{
-        context::Shared,
-        schema::{WARNINGS_SQL, quoted},
-    },
+    cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
 };
 use shardline_backend::{ConnClass, TextLimits, TextResult, Wanted, state::SessionState};
@@ -15,6 +12,7 @@ use shardline_model::{
     change::Change,
     id::{ShardId, TableId},
     schema::{SchemaChange, SchemaObject, SchemaWork},
+    sql::quote_identifier,
 };
 use shardline_router::utf8_literal;
 use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
@@ -126,7 +124,7 @@ impl Locks {
 }
 
 fn write_lock((database, table): (&str, &str)) -> String {
-    format!("{}.{} WRITE", quoted(database), quoted(table))
+    format!("{}.{} WRITE", quote_identifier(database), quote_identifier(table))
 }
 
 /// Locks the tables that a shard has.
@@ -173,7 +171,11 @@ async fn look(
                 first_text(&connection.query(&sql).await?, 0)
             }
             SchemaObject::Table(database, name) => {
-                let sql = format!("SHOW CREATE TABLE {}.{}", quoted(database), quoted(name));
+                let sql = format!(
+                    "SHOW CREATE TABLE {}.{}",
+                    quote_identifier(database),
+                    quote_identifier(name)
+                );
                 match connection.query(&sql).await {
                     Ok(rows) => first_text(&rows, 1).map(|text| without_counter(&text)),
                     Err(error) if error.number().is_some_and(|one| ABSENT.contains(&one)) => None,
@@ -229,7 +231,8 @@ pub(super) async fn behind_rows(
     let catalog = Catalog::clone(&shared.meta.catalog());
     // A new table has no rows.
     for (database, name, next) in change.restarts().filter(|_| !change.tables.is_empty()) {
-        let sql = format!("SHOW CREATE TABLE {}.{}", quoted(database), quoted(name));
+        let sql =
+            format!("SHOW CREATE TABLE {}.{}", quote_identifier(database), quote_identifier(name));
         let mut highest = next;
         for shard in open_shards(&catalog) {
             let rows = shared.distributed.control.query(shard, &sql).await?;

@@ -154,7 +154,7 @@ impl<'p> Order<'p> {
         let mut condition = Vec::new();
         for (column, keys) in lists.iter().filter(|(_, keys)| (keys.len() as f64) < rows) {
             let start = if condition.is_empty() { " WHERE " } else { " AND " };
-            let name = shardline_model::predicate::quote_identifier(column);
+            let name = shardline_model::sql::quote_identifier(column);
             condition.extend_from_slice(format!("{start}{name} IN (").as_bytes());
             let mut sorted: Vec<i128> = keys.iter().copied().collect();
             sorted.sort_unstable();

@@ -2,6 +2,7 @@
 //! connection that they are written for reads backslashes as escapes and has the time zone
 //! `+00:00`.
 
+use jiff::Timestamp;
 use shardline_router::plan::Carried;
 
 /// A value that is not what its column's type gives.
@@ -90,8 +91,6 @@ fn quoted(value: &[u8], out: &mut Vec<u8>) {
     out.push(b'\'');
 }
 
-const SECONDS_OF_DAY: u64 = 86_400;
-
 /// `UNIX_TIMESTAMP()` of a TIMESTAMP column as that column's value under `+00:00`. A TIMESTAMP
 /// begins after the first moment of 1970, so 0 is its date of zeros.
 fn date_and_time(value: &[u8]) -> Option<String> {
@@ -100,30 +99,13 @@ fn date_and_time(value: &[u8]) -> Option<String> {
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let seconds: u64 = seconds.parse().ok()?;
+    let seconds: u32 = seconds.parse().ok()?;
     let point = if fraction.is_empty() { "" } else { "." };
     if seconds == 0 && fraction.bytes().all(|byte| byte == b'0') {
         return Some(format!("0000-00-00 00:00:00{point}{fraction}"));
     }
-    let (days, rest) = (seconds / SECONDS_OF_DAY, seconds % SECONDS_OF_DAY);
-    let (year, month, day) = civil(days);
-    let (hour, minute, second) = (rest / 3_600, rest / 60 % 60, rest % 60);
-    Some(format!(
-        "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}{point}{fraction}"
-    ))
-}
-
-/// Year, month and day of a day since 1970-01-01, in the Gregorian calendar (Hinnant,
-/// "chrono-Compatible Low-Level Date Algorithms": years begin in March, eras have 400 years).
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    (era * 400 + year + u64::from(month <= 2), month, day)
+    let at = Timestamp::from_second(seconds.into()).ok()?;
+    Some(format!("{}{point}{fraction}", at.strftime("%Y-%m-%d %H:%M:%S")))
 }
 
 #[cfg(test)]

@@ -2,11 +2,14 @@
 
 use super::{
     literal,
-    scratch::{Scratch, Sent, full_name, unreadable},
+    scratch::{Scratch, Sent, unreadable},
 };
-use crate::error::{SqlError, failure::Failure};
+use crate::{
+    cluster::schema::full_name,
+    error::{SqlError, failure::Failure},
+};
 use bytes::Bytes;
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 use shardline_router::plan::Fetch;
 use shardline_wire::{command::Command, row::TextRow};
 

@@ -2,6 +2,7 @@
 
 use super::{definition, keys::Order};
 use crate::{
+    cluster::schema::full_name,
     config::Limits,
     error::{
         SqlError,
@@ -13,7 +14,7 @@ use shardline_backend::{
     BackendError, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral, StateError},
 };
-use shardline_model::{catalog::UniqueKey, id::ShardId, predicate::quote_identifier};
+use shardline_model::{catalog::UniqueKey, id::ShardId, sql::quote_identifier};
 use shardline_router::plan::{Carried, Compute, Fetch, FetchColumn, Groups, Sought, TableName};
 use std::{collections::BTreeMap, time::Instant};
 
@@ -537,10 +538,6 @@ fn unset(error: StateError) -> SqlError {
 
 fn text(value: &str) -> Result<SqlLiteral, SqlError> {
     SqlLiteral::text(value.as_bytes(), None).map_err(|error| SqlError::internal(error.to_string()))
-}
-
-pub(crate) fn full_name(table: &TableName) -> String {
-    format!("{}.{}", quote_identifier(&table.database), quote_identifier(&table.table))
 }
 
 pub(crate) fn unreadable() -> Failure {

@@ -1,9 +1,9 @@
 //! The text of what is written on one shard: rows by their keys, many in a statement. Pure.
 
-use super::super::compute::{literal, scratch::full_name};
-use crate::error::SqlError;
+use super::super::compute::literal;
+use crate::{cluster::schema::full_name, error::SqlError};
 use data_encoding::HEXLOWER;
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 use shardline_router::plan::{Carried, FetchColumn, KeyColumn, Outcome};
 
 /// What is done with rows.

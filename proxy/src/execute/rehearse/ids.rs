@@ -14,7 +14,7 @@ use crate::{
     execute::{Executor, transaction::branches::WatchFailure},
 };
 use shardline_backend::TextLimits;
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_qualified;
 use shardline_router::plan::{FilledIds, InsertId, Outcome, Rehearsal};
 use shardline_wire::relay::End;
 use std::ops::Range;
@@ -59,7 +59,7 @@ impl Executor {
             }
         };
         let (database, table) = (&outcome.table.database, &outcome.table.table);
-        let name = format!("{}.{}", quote_identifier(database), quote_identifier(table));
+        let name = quote_qualified(database, table);
         scratch.run(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start)).await?;
         scratch.reopen(&outcome.table).await?;
         Ok(Some(range))

@@ -28,7 +28,7 @@ use shardline_backend::{
     TextLimits,
     state::{SessionState, SqlLiteral},
 };
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, Rehearsal};
 use shardline_wire::{
     Capabilities,
@@ -133,10 +133,8 @@ impl Executor {
             if outcome.keep.is_empty() {
                 continue;
             }
-            let name = format!(
-                "`{}`.`_shardline_before_{number}`",
-                outcome.table.database.replace('`', "``")
-            );
+            let name =
+                quote_qualified(&outcome.table.database, &format!("_shardline_before_{number}"));
             scratch.keep(name, &outcome.keep).await?;
         }
         scratch.derive(&plan.compute, &self.state_alone()).await?;

@@ -22,7 +22,11 @@ pub(crate) fn is_on_several(plan: &Plan) -> bool {
         Plan::Write(write) => write.parts.len() > 1 || write.load.is_some(),
         // Rows get the default of a new column.
         Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
-        Plan::Single(_) | Plan::Rehearse(_) | Plan::Session(_) | Plan::Refuse(_) => false,
+        Plan::Single(_)
+        | Plan::Rehearse(_)
+        | Plan::Session(_)
+        | Plan::Rewrite(..)
+        | Plan::Refuse(_) => false,
     }
 }
 

@@ -44,7 +44,7 @@ impl Session {
             Plan::Scatter(scatter) => scatter.traits.locks,
             Plan::Compute(compute) => compute.statement.traits.locks,
             Plan::Write(_) | Plan::Rehearse(_) => true,
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => false,
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
         };
         if writes && transactional {
             self.exec.registration.set_writing(true);
@@ -73,6 +73,7 @@ impl Session {
             | Plan::Write(_)
             | Plan::Ddl(_)
             | Plan::Session(_)
+            | Plan::Rewrite(..)
             | Plan::Refuse(_) => {}
         }
     }
@@ -249,6 +250,7 @@ impl Session {
                 | Plan::Compute(_)
                 | Plan::Ddl(_)
                 | Plan::Session(_)
+                | Plan::Rewrite(..)
                 | Plan::Refuse(_),
             ) => false,
         }

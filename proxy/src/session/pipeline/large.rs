@@ -1,7 +1,7 @@
 //! Plans a large statement on a thread of its own, so that the other sessions of this worker thread
 //! go on meanwhile.
 
-use super::planned::{Planned, Unplanned};
+use super::planned::{Planned, Unplanned, runnable};
 use crate::{
     error::SqlError,
     execute::statement::Statement,
@@ -70,13 +70,14 @@ impl Session {
         let known = known.unwrap_or(&mut unprepared);
         if !known.as_ref().is_some_and(|known| known.holds(&self.view(), catalog.planned)) {
             let mut scratch = Scratch::new();
-            match self.template_off_worker(statement.sql, &catalog, &mut scratch).await {
+            let template = self.template_off_worker(statement.sql, &catalog, &mut scratch).await;
+            match template.map_err(Unplanned::Refused).and_then(runnable) {
                 Ok(template) => {
                     *known = Some(Known::new(&self.view(), catalog.planned, template, &scratch));
                 }
-                Err(error) => {
+                Err(unplanned) => {
                     self.exec.diagnostics.begin(statement.sql, self.exec.mode);
-                    return Planned { catalog, plan: Err(Unplanned::Refused(error)) };
+                    return Planned { catalog, plan: Err(unplanned) };
                 }
             }
         }

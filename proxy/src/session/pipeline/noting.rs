@@ -53,6 +53,7 @@ impl Session {
             | Plan::Compute(_)
             | Plan::Ddl(_)
             | Plan::Session(_)
+            | Plan::Rewrite(..)
             | Plan::Refuse(_) => (None, false),
         };
         let spreads = self.exec.transaction.is_spread()

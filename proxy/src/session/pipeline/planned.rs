@@ -7,7 +7,10 @@ use crate::{
     execute::transaction::written::Note,
 };
 use shardline_model::{catalog::Catalog, id::TableId};
-use shardline_router::plan::{Lookup, Plan};
+use shardline_router::{
+    plan::{Lookup, Plan, Rewrite},
+    template::Template,
+};
 use smallvec::SmallVec;
 use std::sync::Arc;
 
@@ -26,7 +29,7 @@ impl Planned {
     /// Whether it is a statement on rows.
     pub(super) fn runs_on_shards(&self) -> bool {
         matches!(&self.plan, Ok(Noted { plan, .. })
-            if !matches!(plan, Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_)))
+            if !matches!(plan, Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_)))
     }
 }
 
@@ -48,7 +51,7 @@ impl Unplanned {
     /// Whether it may be a statement that writes.
     pub(super) fn may_write(&self) -> bool {
         match self {
-            Unplanned::Refused(_) | Unplanned::SnapshotTooOld => false,
+            Unplanned::Refused(_) | Unplanned::Rewrite(..) | Unplanned::SnapshotTooOld => false,
             Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_) => true,
         }
     }
@@ -58,6 +61,8 @@ impl Unplanned {
 pub(crate) enum Unplanned {
     /// The client is told.
     Refused(SqlError),
+    /// It must be rewritten first; the error applies if it cannot be.
+    Rewrite(Rewrite, SqlError),
     /// These sequence numbers have to be waited for.
     NeedsIds { table: TableId, count: u64, above: u64 },
     /// These moves hold what it touches.
@@ -66,4 +71,12 @@ pub(crate) enum Unplanned {
     Locked(SmallVec<[SeenLock; 1]>),
     /// It would miss rows that came to a shard after the transaction's snapshot.
     SnapshotTooOld,
+}
+
+/// Passes a template on unless it asks for a rewrite.
+pub(super) fn runnable(template: Arc<Template>) -> Result<Arc<Template>, Unplanned> {
+    match template.rewrite() {
+        Some((rewrite, refusal)) => Err(Unplanned::Rewrite(rewrite, SqlError::refused(refusal))),
+        None => Ok(template),
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     indexed, large,
-    planned::{Noted, Planned, Unplanned},
+    planned::{Noted, Planned, Unplanned, runnable},
     reads::Reading,
     replicas, self_check,
 };
@@ -156,7 +156,10 @@ impl Session {
         let noted = match plan {
             Ok(noted) => noted,
             Err(Unplanned::Refused(error)) => {
-                return Box::pin(self.rewritten(error, statement, catalog)).await;
+                return Err(Box::pin(self.refusal(error, statement.sql, &catalog)).await);
+            }
+            Err(Unplanned::Rewrite(rewrite, error)) => {
+                return Box::pin(self.rewritten(rewrite, error, statement, catalog)).await;
             }
             Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
@@ -253,7 +256,7 @@ impl Session {
                 let (protocol, position) = (statement.protocol, statement.position);
                 self.session_statement(session, statement.sql, protocol, position).await
             }
-            Plan::Refuse(refusal) => {
+            Plan::Rewrite(_, refusal) | Plan::Refuse(refusal) => {
                 let error = SqlError::refused(&refusal);
                 Err(self.refusal(error, statement.sql, &catalog).await)
             }
@@ -339,8 +342,10 @@ impl Session {
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
         let template = self.template_off_worker(sql, catalog, scratch).await?;
-        let privileged = self.check_template(&template, sql, catalog)?;
-        self.exec.state.set_privileged(privileged);
+        if template.rewrite().is_none() {
+            let privileged = self.check_template(&template, sql, catalog)?;
+            self.exec.state.set_privileged(privileged);
+        }
         Ok(template)
     }
 
@@ -376,7 +381,7 @@ impl Session {
                 let known = match current {
                     Some(known) => known,
                     None => {
-                        let template = prepare().map_err(refused)?;
+                        let template = runnable(prepare().map_err(refused)?)?;
                         Known::new(&view, catalog.planned, template, &self.scratch)
                     }
                 };
@@ -384,7 +389,7 @@ impl Session {
                 (&*known.template, &*known.literals)
             }
             None => {
-                template = prepare().map_err(refused)?;
+                template = runnable(prepare().map_err(refused)?)?;
                 (&*template, self.scratch.literals())
             }
         };

@@ -53,9 +53,12 @@ fn checks_of(plan: &Plan, touches: &Touches, any: Option<ShardId>) -> Vec<(Shard
         Plan::Single(Single { target: Target::Any, .. }) => any.into_iter().collect(),
         Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
         Plan::Compute(compute) => compute.shards(),
-        Plan::Write(_) | Plan::Rehearse(_) | Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => {
-            Vec::new()
-        }
+        Plan::Write(_)
+        | Plan::Rehearse(_)
+        | Plan::Ddl(_)
+        | Plan::Session(_)
+        | Plan::Rewrite(..)
+        | Plan::Refuse(_) => Vec::new(),
     };
     shards.into_iter().map(|shard| (shard, check_of(shard, touches))).collect()
 }
@@ -84,7 +87,9 @@ impl Session {
             Plan::Single(_) => (true, reads),
             Plan::Scatter(_) | Plan::Compute(_) => (false, reads),
             Plan::Write(_) | Plan::Rehearse(_) => (false, false),
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => return Reading::Plain,
+            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
+                return Reading::Plain;
+            }
         };
         let guarded = reads && is_guarded(input.catalog, template.touched_databases());
         let transactional = self.exec.transaction.is_transactional();
@@ -266,6 +271,7 @@ impl Session {
                 | Plan::Rehearse(_)
                 | Plan::Ddl(_)
                 | Plan::Session(_)
+                | Plan::Rewrite(..)
                 | Plan::Refuse(_),
             ) => Err(SqlError::internal("a read of its own was no read of several shards").into()),
             (Err(failure), _) => Err(failure),

@@ -36,6 +36,7 @@ impl Planned {
                     | Plan::Compute(_)
                     | Plan::Ddl(_)
                     | Plan::Session(_)
+                    | Plan::Rewrite(..)
                     | Plan::Refuse(_),
                 ..
             }) => false,

@@ -45,7 +45,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
         Plan::Scatter(scatter) if may && only_reads(scatter.traits) => {
             scatter.parts.iter_mut().map(|part| &mut part.shard).collect()
         }
-        Plan::Refuse(_) => return,
+        Plan::Rewrite(..) | Plan::Refuse(_) => return,
         Plan::Single(_)
         | Plan::Scatter(_)
         | Plan::Compute(_)

@@ -11,8 +11,7 @@ use shardline_router::{
     expand::{self, Reading},
     lexer::Lexer,
     numbers::Numbers,
-    plan::Refusal,
-    refusal::{OF_NAMES, OF_PARAMETERS, OF_SEARCH, OF_VIEW},
+    plan::{Refusal, Rewrite},
     search::Expansion,
     template::written,
 };
@@ -22,23 +21,23 @@ impl Session {
     /// Runs a statement of which the router has asked for another text, or tells why it is refused.
     pub(super) async fn rewritten(
         &mut self,
+        rewrite: Rewrite,
         error: SqlError,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
-        match error.number {
-            _ if error.is_access_denied() => Err(error.into()),
-            OF_VIEW => Box::pin(self.through_views(statement, catalog)).await,
-            OF_SEARCH => Box::pin(self.search_twice(statement, catalog)).await,
-            OF_PARAMETERS if statement.literals.is_none() => {
+        match rewrite {
+            Rewrite::InlineViews => Box::pin(self.through_views(statement, catalog)).await,
+            Rewrite::ExpandSearch => Box::pin(self.search_twice(statement, catalog)).await,
+            Rewrite::InlineParameters if statement.literals.is_none() => {
                 Err(SqlError::refused(&Refusal::syntax(error.message_text(), "")).into())
             }
-            OF_PARAMETERS => {
+            Rewrite::InlineParameters => {
                 drop(catalog);
                 let text = self.with_literals(&statement)?;
                 self.statement(statement.written_as(&text), None, Instant::now()).await
             }
-            OF_NAMES => {
+            Rewrite::ConvertNames => {
                 drop(catalog);
                 let text = self.with_literals(&statement)?;
                 let run = async |own: &mut Self, text: &[u8]| {
@@ -46,7 +45,6 @@ impl Session {
                 };
                 Box::pin(self.as_utf8(&text, run)).await
             }
-            _ => Err(self.refusal(error, statement.sql, &catalog).await),
         }
     }
 

@@ -90,7 +90,7 @@ impl Session {
 
     /// Whether the account may do something everywhere.
     pub(crate) fn may(&self, privileges: Privileges) -> bool {
-        self.rights(&self.exec.catalog()).everywhere().has(privileges)
+        self.rights(&self.exec.catalog()).everywhere().contains(privileges)
     }
 
     /// Refuses a statement that the account may not run; `template` is that of the text. Returns
@@ -134,7 +134,7 @@ impl Session {
     fn check_statement(&self, needs: &[Need], catalog: &Catalog) -> Result<bool, SqlError> {
         self.check_needs(needs, catalog)?;
         // SUPER may set restricted session variables, which every later statement carries.
-        let is_super = self.rights(catalog).everywhere().has(Privileges::SUPER);
+        let is_super = self.rights(catalog).everywhere().contains(Privileges::SUPER);
         Ok(is_super || needs.iter().any(Need::needs_backend_role))
     }
 
@@ -184,20 +184,20 @@ fn check(need: &Need, rights: &Held<'_>, account: (&str, &str)) -> Result<(), Sq
     let require =
         |holds: bool, error: &dyn Fn() -> SqlError| if holds { Ok(()) } else { Err(error()) };
     match need {
-        Need::Everywhere(wanted) => match wanted.without(rights.everywhere()) {
+        Need::Everywhere(wanted) => match wanted.difference(rights.everywhere()) {
             Privileges::NONE => Ok(()),
             missing => Err(SqlError::denied_everywhere(&missing.names())),
         },
         Need::Database { name, privileges } => {
-            require(rights.on(name, None).has(*privileges), &|| {
+            require(rights.on(name, None).contains(*privileges), &|| {
                 SqlError::denied_on_database(user, name)
             })
         }
         Need::Table { name, privileges } | Need::BaseTable { name, privileges } => {
-            let missing = privileges.without(rights.on(&name.database, Some(&name.table)));
+            let missing = privileges.difference(rights.on(&name.database, Some(&name.table)));
             match missing.names().first() {
                 None => Ok(()),
-                Some(_) if missing.has(Privileges::LOCK_TABLES) => {
+                Some(_) if missing.contains(Privileges::LOCK_TABLES) => {
                     Err(SqlError::denied_on_database(user, &name.database))
                 }
                 Some(command) => {
@@ -209,16 +209,16 @@ fn check(need: &Need, rights: &Held<'_>, account: (&str, &str)) -> Result<(), Sq
             let TableName { database, table } = name;
             let on_tables =
                 Privileges::all_on(&Scope::Table { database: String::new(), table: String::new() });
-            let holds = on_tables.without(rights.on(database, Some(table))) != on_tables;
+            let holds = on_tables.difference(rights.on(database, Some(table))) != on_tables;
             require(holds, &|| SqlError::denied_on_table("SHOW", account, database, table))
         }
         Need::Listing { name: TableName { database, table } } => {
             let held = rights.on(database, Some(table));
-            let holds = held.has(Privileges::SELECT) || held != rights.on(database, None);
+            let holds = held.contains(Privileges::SELECT) || held != rights.on(database, None);
             require(holds, &|| SqlError::denied_on_table("SELECT", account, database, table))
         }
         Need::Definer { account } => {
-            let holds = account == user || rights.everywhere().has(Privileges::SUPER);
+            let holds = account == user || rights.everywhere().contains(Privileges::SUPER);
             require(holds, &|| SqlError::denied_everywhere(&["SUPER"]))
         }
         Need::Function { name } => check_execute(name, rights, account),
@@ -235,7 +235,7 @@ fn check_execute(
     rights: &Held<'_>,
     account: (&str, &str),
 ) -> Result<(), SqlError> {
-    match rights.on(&name.database, None).has(Privileges::EXECUTE) {
+    match rights.on(&name.database, None).contains(Privileges::EXECUTE) {
         true => Ok(()),
         false => Err(SqlError::denied_on_routine(account, &name.database, &name.table)),
     }

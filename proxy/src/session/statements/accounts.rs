@@ -148,7 +148,7 @@ fn is_on_everything(statement: &AccountStatement) -> bool {
 
 /// Who grants something has it, and may pass it on.
 fn needed_to_grant(grant: &Grant) -> Need {
-    let privileges = grant.privileges.with(Privileges::GRANT_OPTION);
+    let privileges = grant.privileges.union(Privileges::GRANT_OPTION);
     match &grant.scope {
         Scope::Everywhere => Need::Everywhere(privileges),
         Scope::Database(name) => match literal(name) {

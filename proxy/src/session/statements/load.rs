@@ -199,7 +199,9 @@ impl Session {
         let Planned { catalog, plan } = planned?;
         let Noted { plan, note, .. } = match plan {
             Ok(noted) => noted,
-            Err(Unplanned::Refused(error)) => return Err(error.into()),
+            Err(Unplanned::Refused(error) | Unplanned::Rewrite(_, error)) => {
+                return Err(error.into());
+            }
             Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
                 return Err(SqlError::internal("lines of a file were not planned").into());

@@ -2,7 +2,7 @@
 
 use super::trigger;
 use crate::{
-    cluster::{schema::quoted, schema_change::has_followed},
+    cluster::schema_change::has_followed,
     error::{SqlError, failure::Failure},
     session::Session,
 };
@@ -10,6 +10,7 @@ use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     function::Uses,
     id::{Epoch, ShardId},
+    sql::quote_qualified,
 };
 use shardline_router::{
     called,
@@ -26,7 +27,7 @@ const NO_SUCH_DEFINER: u16 = 1449;
 const PAUSE: Duration = Duration::from_millis(5);
 
 fn full(name: &TableName) -> String {
-    format!("{}.{}", quoted(&name.database), quoted(&name.table))
+    quote_qualified(&name.database, &name.table)
 }
 
 impl Session {

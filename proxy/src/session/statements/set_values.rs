@@ -2,12 +2,12 @@
 //! query that they are.
 
 use crate::{
-    cluster::schema::quoted,
     error::{SqlError, failure::Failure},
     execute::{answer::Protocol, statement::Statement},
     session::Session,
 };
 use shardline_backend::state::SqlLiteral;
+use shardline_model::sql::quote_identifier;
 use shardline_router::{called::is_plain_value, plan::Assignment};
 use shardline_wire::connection::Overflow;
 use std::time::Instant;
@@ -56,7 +56,8 @@ impl Session {
         values: &[String],
         names: &[String],
     ) -> Result<(), Failure> {
-        let names: Vec<String> = names.iter().map(|name| format!("@{}", quoted(name))).collect();
+        let names: Vec<String> =
+            names.iter().map(|name| format!("@{}", quote_identifier(name))).collect();
         let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
         let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values.found_rows);
         let held =

@@ -2,7 +2,7 @@
 
 use super::ddl;
 use crate::{
-    cluster::{peers::PEER_USER, registry, schema::quoted, sessions::is_question},
+    cluster::{peers::PEER_USER, registry, sessions::is_question},
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -16,12 +16,13 @@ use crate::{
     session::Session,
 };
 use shardline_backend::{TextLimits, TextResult};
-use shardline_model::{catalog::Catalog, rights::Privileges};
+use shardline_model::{catalog::Catalog, rights::Privileges, sql::quote_identifier};
 use shardline_router::{
     clause,
     expand::{self, Reading},
-    plan::{Compute, Fetch, Plan, SessionList, ShardSql, ShardStatement, TableName, Target},
-    refusal::OF_VIEW,
+    plan::{
+        Compute, Fetch, Plan, Rewrite, SessionList, ShardSql, ShardStatement, TableName, Target,
+    },
     router::{Router, Scratch},
     search::Expansion,
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
@@ -90,7 +91,7 @@ impl Session {
         let mut table = Table::of_text(&[&name]);
         let rights = self.rights(&catalog);
         let sees = |name: &str| {
-            rights.everywhere().has(Privileges::SHOW_DATABASES)
+            rights.everywhere().contains(Privileges::SHOW_DATABASES)
                 || name == "information_schema"
                 || rights.reaches(name)
         };
@@ -263,7 +264,11 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let catalog = self.exec.catalog();
-        let sql = format!("SHOW CREATE TABLE {}.{}", quoted(&name.database), quoted(&name.table));
+        let sql = format!(
+            "SHOW CREATE TABLE {}.{}",
+            quote_identifier(&name.database),
+            quote_identifier(&name.table)
+        );
         let result = self.ask_any(sql.as_bytes()).await?;
         let shown = catalog
             .table(&name.database, &name.table)
@@ -353,14 +358,15 @@ pub(crate) fn explained(
 ) -> Result<Explained, SqlError> {
     let mut scratch = Scratch::new();
     let template = router.prepare(sql, view, catalog, &mut scratch);
-    if template.as_ref().is_err_and(|refusal| refusal.code == OF_VIEW) {
+    let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
+    if let Some((Rewrite::InlineViews, _)) = template.rewrite() {
         let (database, mode) = (view.database, view.sql_mode);
         let reading = Reading { database, mode, utf8: true, catalog };
         let text = expand::views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
         return explained(router, &text, view, catalog, session);
     }
     if let Some(expansion) =
-        template.is_err().then(|| Expansion::of(sql, None, view, catalog)).flatten()
+        template.rewrite().and_then(|_| Expansion::of(sql, None, view, catalog))
     {
         let mut plan =
             explained(router, &expansion.expanded(std::iter::empty()), view, catalog, session)?;
@@ -370,7 +376,9 @@ pub(crate) fn explained(
         );
         return Ok(plan);
     }
-    let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
+    if let Some((_, refusal)) = template.rewrite() {
+        return Err(SqlError::refused(refusal));
+    }
     let plan = plan_alone(&template, sql, scratch.literals(), catalog, session)?;
     let first = match &plan {
         Plan::Compute(compute) => &compute.first[..],
@@ -430,7 +438,7 @@ fn parts(plan: &Plan, sql: &[u8], catalog: &Catalog) -> Vec<ShardStatement> {
         Plan::Write(write) => write.statements().cloned().collect(),
         Plan::Compute(compute) => brought(compute),
         Plan::Rehearse(rehearsal) => brought(&rehearsal.compute),
-        Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => Vec::new(),
+        Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => Vec::new(),
     }
 }
 

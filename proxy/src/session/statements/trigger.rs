@@ -2,13 +2,14 @@
 //! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
 
 use crate::{
-    cluster::{context::Shared, schema::quoted},
+    cluster::context::Shared,
     error::{SqlError, failure::Failure},
     session::Session,
 };
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
+    sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{
     called,
@@ -47,7 +48,7 @@ impl Session {
                 calls_no_reader(name, body, self.exec.mode, &catalog)?;
                 drop(catalog);
                 let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
-                let (own, body) = (quoted(&name.table), guarded(body));
+                let (own, body) = (quote_identifier(&name.table), guarded(body));
                 let create = format!("CREATE TRIGGER {condition}{own} {event} {body}");
                 let lock = LockedTable { name: table.clone(), writes: true };
                 self.lock_tables(&[lock], false, None).await?;
@@ -57,7 +58,7 @@ impl Session {
             }
             TriggerStatement::Drop { name, if_exists } => {
                 drop(catalog);
-                let full = format!("{}.{}", quoted(&name.database), quoted(&name.table));
+                let full = quote_qualified(&name.database, &name.table);
                 for (number, shard) in shards.into_iter().enumerate() {
                     // Where it was begun it is ended.
                     let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
@@ -90,7 +91,7 @@ impl Session {
             };
             // One that was there before must stay.
             for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
-                let full = format!("{}.{}", quoted(&name.database), quoted(&name.table));
+                let full = quote_qualified(&name.database, &name.table);
                 // What failed first is what the client is told.
                 let _ = self
                     .exec
@@ -129,7 +130,7 @@ impl Session {
             }
         );
         connection.query(&settings).await?;
-        connection.query(&format!("USE {}", quoted(&name.database))).await?;
+        connection.query(&format!("USE {}", quote_identifier(&name.database))).await?;
         connection.query(create).await?;
         let told = connection.query("SHOW WARNINGS").await?.rows.into_iter();
         let text = |value: Option<bytes::Bytes>| {

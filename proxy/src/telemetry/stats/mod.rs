@@ -103,6 +103,7 @@ impl Observed {
             Plan::Single(Single { target: Target::Any, .. })
             | Plan::Ddl(_)
             | Plan::Session(_)
+            | Plan::Rewrite(..)
             | Plan::Refuse(_) => {}
         }
     }

@@ -1,17 +1,22 @@
 //! The client's side of a login as a state machine: packets in, steps out.
 
+use super::{
+    exchange::{self, AuthSwitch},
+    greeting::Greeting,
+    response::{Attributes, HandshakeResponse, SslRequest},
+};
+use crate::{
+    auth::{
+        Plugin, Scramble,
+        rsa::{self, RsaError},
+        scramble::{native_answer, sha2_answer},
+    },
+    capability::Capabilities,
+    cursor::DecodeError,
+    response::{self, ErrPacket, OkPacket},
+};
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
-
-use super::exchange::{self, AuthSwitch};
-use super::greeting::Greeting;
-use super::response::{Attributes, HandshakeResponse, SslRequest};
-use crate::auth::rsa::{self, RsaError};
-use crate::auth::scramble::{native_answer, sha2_answer};
-use crate::auth::{Plugin, Scramble};
-use crate::capability::Capabilities;
-use crate::cursor::DecodeError;
-use crate::response::{self, ErrPacket, OkPacket};
 
 /// How a client logs in.
 #[derive(Clone)]
@@ -174,7 +179,7 @@ impl ClientHandshake {
         if !greeting.capabilities.contains(needed) {
             return Err(ClientError::TooOld { version: greeting.server_version });
         }
-        let wanted = self.credentials.capabilities.without(Capabilities::SSL);
+        let wanted = self.credentials.capabilities.difference(Capabilities::SSL);
         let mut capabilities = (wanted & greeting.capabilities) | needed;
         // MariaDB clears LONG_PASSWORD to offer its own extensions; setting it declines them.
         if capabilities.mariadb_bits() == 0 {

@@ -1,11 +1,12 @@
 //! The server's first packet (handshake version 10).
 
+use crate::{
+    auth::Scramble,
+    capability::Capabilities,
+    cursor::{DecodeError, Reader},
+    status::Status,
+};
 use bytes::{BufMut, BytesMut};
-
-use crate::auth::Scramble;
-use crate::capability::Capabilities;
-use crate::cursor::{DecodeError, Reader};
-use crate::status::Status;
 
 /// Version of the handshake.
 const VERSION: u8 = 10;
@@ -36,7 +37,7 @@ impl Greeting {
     /// Appends the payload.
     pub fn encode(&self, out: &mut BytesMut) {
         let (first, second) = self.scramble.0.split_at(8);
-        let bits = self.capabilities.bits();
+        let bits = self.capabilities.mysql_bits();
         out.put_u8(VERSION);
         out.put_slice(self.server_version.as_bytes());
         out.put_u8(0);
@@ -70,13 +71,13 @@ impl Greeting {
         reader.u8("filler")?;
         let low = reader.u16("capabilities")?;
         let charset = reader.u8("charset")?;
-        let status = Status::from_bits(reader.u16("status")?);
+        let status = Status::from_bits_retain(reader.u16("status")?);
         let high = reader.u16("capabilities")?;
         let bits = u32::from(high) << 16 | u32::from(low);
         reader.u8("challenge length")?;
         reader.bytes(6, "reserved")?;
         let own = reader.u32("capabilities")?;
-        let capabilities = Capabilities::from_bits(bits, if bits & 1 == 0 { own } else { 0 });
+        let capabilities = Capabilities::from_halves(bits, if bits & 1 == 0 { own } else { 0 });
         scramble[8..].copy_from_slice(reader.bytes(12, "challenge")?);
         let plugin = if capabilities.contains(Capabilities::PLUGIN_AUTH) {
             reader.u8("challenge end")?;

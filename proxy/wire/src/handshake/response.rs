@@ -1,10 +1,11 @@
 //! The client's answer to the greeting, and the request for TLS that may come before it.
 
+use crate::{
+    capability::Capabilities,
+    cursor::{DecodeError, Reader},
+    lenenc,
+};
 use bytes::{BufMut, BytesMut};
-
-use crate::capability::Capabilities;
-use crate::cursor::{DecodeError, Reader};
-use crate::lenenc;
 
 /// Connection attributes taken at most.
 pub const ATTRIBUTES_MAX: usize = 128;
@@ -31,7 +32,7 @@ impl SslRequest {
 
     /// Appends the payload.
     pub fn encode(&self, out: &mut BytesMut) {
-        out.put_u32_le(self.capabilities.bits());
+        out.put_u32_le(self.capabilities.mysql_bits());
         out.put_u32_le(self.max_packet);
         out.put_u8(self.charset);
         out.put_bytes(0, 19);
@@ -41,14 +42,14 @@ impl SslRequest {
     /// Decodes the fixed part.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let bits = reader.u32("capabilities")?;
-        if !Capabilities::from_bits(bits, 0).contains(Capabilities::PROTOCOL_41) {
+        if !Capabilities::from_halves(bits, 0).contains(Capabilities::PROTOCOL_41) {
             return Err(DecodeError::Invalid { field: "capabilities" });
         }
         let max_packet = reader.u32("largest packet")?;
         let charset = reader.u8("charset")?;
         reader.bytes(19, "reserved")?;
         let own = reader.u32("capabilities")?;
-        let capabilities = Capabilities::from_bits(bits, if bits & 1 == 0 { own } else { 0 });
+        let capabilities = Capabilities::from_halves(bits, if bits & 1 == 0 { own } else { 0 });
         Ok(Self { capabilities, max_packet, charset })
     }
 }

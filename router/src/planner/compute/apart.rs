@@ -11,7 +11,7 @@ use crate::{
     template::Editor,
     walk::Walk,
 };
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 use sqlparser::ast::{Query, Statement, TableFactor, Visitor};
 use std::{
     collections::BTreeSet,

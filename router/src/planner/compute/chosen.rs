@@ -10,7 +10,7 @@ use crate::{
     planner::grouped::full_name,
     splice::Edit,
 };
-use shardline_model::{catalog::Column, predicate::quote_identifier};
+use shardline_model::{catalog::Column, sql::quote_identifier};
 use std::ops::Range;
 
 /// What one reference chooses.

@@ -10,7 +10,7 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     id::ShardId,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@ use super::{filter::Filter, find::Found, render::Written};
 use crate::{bind::Facts, conjunct::KeySlot};
 use shardline_model::{
     catalog::{Table, TableKind},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::sync::Arc;
 

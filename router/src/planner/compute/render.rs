@@ -3,7 +3,7 @@
 
 use super::filter::Filter;
 use crate::{conjunct::ValueRef, route::Values, splice::write_literal};
-use shardline_model::{catalog::Table, predicate::quote_identifier};
+use shardline_model::{catalog::Table, sql::quote_identifier};
 
 /// What an execution has for its conditions.
 pub(super) struct Written<'a> {

@@ -9,7 +9,7 @@ use crate::{
     search::Match,
     splice::Edit,
 };
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 
 /// Each search becomes a column of a temporary table, and no table has more columns.
 const SEARCHES_MAX: usize = 4_096;

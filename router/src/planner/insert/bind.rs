@@ -221,11 +221,11 @@ fn owner(
 
 /// The key of a row is in no range and no list.
 pub(crate) fn no_owner(table: &str, row: &str) -> Refusal {
-    Refusal {
-        code: 1526,
-        reason: format!("Table '{table}' has no shard for the key of {row}"),
-        hint: "add a range or a list of values (or DEFAULT) for it to the table's placement".into(),
-    }
+    Refusal::new(
+        1526,
+        format!("Table '{table}' has no shard for the key of {row}"),
+        "add a range or a list of values (or DEFAULT) for it to the table's placement",
+    )
 }
 
 /// The shard key of one row.
@@ -276,11 +276,11 @@ pub(crate) fn default_part(
     mode: SqlMode,
 ) -> Result<KeyPart, Refusal> {
     let Some(default) = &place.default else {
-        return Err(Refusal {
-            code: 1364,
-            reason: format!("Field '{column}' doesn't have a default value"),
-            hint: "give the shard key column a value".into(),
-        });
+        return Err(Refusal::new(
+            1364,
+            format!("Field '{column}' doesn't have a default value"),
+            "give the shard key column a value",
+        ));
     };
     // The server prints defaults with backslash escapes whatever the session's mode.
     let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
@@ -316,11 +316,11 @@ pub(crate) fn store(
     column: &str,
 ) -> Result<KeyPart, Refusal> {
     key_type.canonical(literal, KeyUse::Store).map_err(|error| match error {
-        KeyError::Null => Refusal {
-            code: 1048,
-            reason: format!("Column '{column}' cannot be null"),
-            hint: "a shard key column needs a value".into(),
-        },
+        KeyError::Null => Refusal::new(
+            1048,
+            format!("Column '{column}' cannot be null"),
+            "a shard key column needs a value",
+        ),
         KeyError::Inexact { .. } => inexact(column, &error.to_string()),
     })
 }

@@ -10,7 +10,7 @@ use crate::{
 use shardline_model::{
     catalog::{Column, TableKind},
     key::Literal,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use smallvec::SmallVec;
 
@@ -91,11 +91,11 @@ fn check_room(column: &Column, id: u64) -> Result<(), BindError> {
     if id >> bits == 0 || (id >> bits == 1 && column.column_type.contains("unsigned")) {
         return Ok(());
     }
-    Err(BindError::Refused(Refusal {
-        code: 167,
-        reason: format!("Out of range value for column '{}' at row 1", column.name),
-        hint: "its generated numbers are used up: give it a wider type".into(),
-    }))
+    Err(BindError::Refused(Refusal::new(
+        167,
+        format!("Out of range value for column '{}' at row 1", column.name),
+        "its generated numbers are used up: give it a wider type",
+    )))
 }
 
 /// The id that a row names; None when the sequence gives one.
@@ -182,7 +182,7 @@ pub(super) fn id_edits(form: &InsertForm, ids: &[RowId]) -> Vec<Edit> {
 }
 
 fn quoted_name(form: &InsertForm, auto: &ColumnPlace) -> Vec<u8> {
-    format!("`{}`", form.table.columns[auto.column].name.replace('`', "``")).into_bytes()
+    quote_identifier(&form.table.columns[auto.column].name).into_bytes()
 }
 
 fn added_value(

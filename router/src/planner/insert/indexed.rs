@@ -13,7 +13,7 @@ use shardline_model::{
     global_index::GlobalIndex,
     key::{Key, KeyType, Literal},
     moves::UnitMove,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::{collections::BTreeMap, sync::Arc};
 

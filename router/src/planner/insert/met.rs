@@ -11,7 +11,8 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     key::{KeyType, KeyUse, Literal},
-    predicate::{literal_sql, quote_identifier},
+    predicate::literal_sql,
+    sql::quote_identifier,
 };
 use std::sync::Arc;
 

@@ -229,11 +229,11 @@ impl Reader<'_, '_> {
 }
 
 fn wrong_separator(reason: &str) -> Refusal {
-    Refusal {
-        code: WRONG_SEPARATOR,
-        reason: format!("Field separator argument is not what is expected: {reason}"),
-        hint: "FIELDS TERMINATED BY ',' ENCLOSED BY '\"' LINES TERMINATED BY '\\n'".into(),
-    }
+    Refusal::new(
+        WRONG_SEPARATOR,
+        format!("Field separator argument is not what is expected: {reason}"),
+        "FIELDS TERMINATED BY ',' ENCLOSED BY '\"' LINES TERMINATED BY '\\n'",
+    )
 }
 
 /// Lines must be told apart before a server reads them.

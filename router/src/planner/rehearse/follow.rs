@@ -18,7 +18,7 @@ use shardline_model::{
     catalog::{Catalog, Table},
     id::ShardId,
     key::{Key, KeyCharset, KeyType, KeyUse, Literal},
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use std::{ops::Range, sync::Arc};
 

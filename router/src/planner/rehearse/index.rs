@@ -10,7 +10,8 @@ use crate::{
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
-    predicate::{self, quote_identifier},
+    predicate,
+    sql::quote_identifier,
 };
 use std::sync::Arc;
 

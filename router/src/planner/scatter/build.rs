@@ -240,10 +240,12 @@ impl<'a> Builder<'a> {
         };
         let number = |index| {
             let value = piece_value(self.pieces, index, false);
-            value.and_then(|value| self.values.count(value)).ok_or_else(|| Refusal {
-                code: 1064,
-                reason: "LIMIT needs whole numbers that are not negative".into(),
-                hint: "give LIMIT and OFFSET integers".into(),
+            value.and_then(|value| self.values.count(value)).ok_or_else(|| {
+                Refusal::new(
+                    1064,
+                    "LIMIT needs whole numbers that are not negative",
+                    "give LIMIT and OFFSET integers",
+                )
             })
         };
         let limit = number(clause.count)?;

@@ -18,7 +18,7 @@ use crate::{
     },
     template::BindInput,
 };
-use shardline_model::{catalog::Column, predicate::quote_identifier};
+use shardline_model::{catalog::Column, sql::quote_identifier};
 
 /// An arm as the merge sees it.
 struct Arm<'a> {

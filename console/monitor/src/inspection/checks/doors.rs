@@ -7,6 +7,7 @@ use crate::inspection::{
     facts::{AccountFacts, CertificateFacts, ServerFacts},
 };
 use shardline_local::Account;
+use shardline_model::sql::quote_standard_string;
 
 /// How names of the accounts begin that proxies have for one life each.
 const OWN: &str = "shardline-";
@@ -113,10 +114,13 @@ fn accounts<'a>(
     wanted: impl Fn(&ServerFacts, &AccountFacts) -> bool,
     fix: impl Fn(&str) -> Fix,
 ) -> Vec<Found> {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));
     let of_one = |server: &ServerFacts| -> Vec<Found> {
         let found = |account: &AccountFacts| {
-            let name = format!("{}@{}", quoted(&account.user), quoted(&account.host));
+            let name = format!(
+                "{}@{}",
+                quote_standard_string(&account.user),
+                quote_standard_string(&account.host)
+            );
             Found::new(server.name(), name.clone(), fix(&name))
         };
         server.accounts.iter().filter(|account| wanted(server, account)).map(found).collect()

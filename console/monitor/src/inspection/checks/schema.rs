@@ -6,7 +6,7 @@ use crate::inspection::{
     Words,
     facts::{ServerFacts, ServerIndex, ServerTable, TableFacts},
 };
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::{quote_identifier, quote_qualified};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Percent of its numbers that a column may have given out.
@@ -196,7 +196,7 @@ pub(super) const CHECKS: &[Check] = &[
 ];
 
 fn full(database: &str, table: &str) -> String {
-    format!("{}.{}", quote_identifier(database), quote_identifier(table))
+    quote_qualified(database, table)
 }
 
 fn quoted(table: &TableFacts) -> String {

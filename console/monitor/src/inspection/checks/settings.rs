@@ -6,6 +6,7 @@ use crate::inspection::{
     Words,
     facts::ServerFacts,
 };
+use shardline_model::sql::quote_standard_string;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -176,7 +177,7 @@ fn fixed_drift(facts: &Facts, name: &str) -> Vec<Found> {
 fn literal(value: &str) -> String {
     match value.parse::<f64>() {
         Ok(_) => value.to_owned(),
-        Err(_) => format!("'{}'", value.replace('\'', "''")),
+        Err(_) => quote_standard_string(value),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Roles: made, granted and taken on. A session has the rights of those that it has taken on beside its account's own.
 
 use super::{Book, NOT_THERE, THERE_ALREADY, new_user};
-use crate::{cluster::schema::quoted, error::SqlError, session::Session};
+use crate::{error::SqlError, session::Session};
 use shardline_model::{
     catalog::{Catalog, User},
     rights::{self, Grant, Privileges},
     roles::Membership,
+    sql::quote_identifier,
 };
 use shardline_router::plan::{RoleChoice, WhereThere};
 
@@ -45,7 +46,7 @@ impl Session {
                 true => self.roles.first().cloned(),
                 false if self.roles.is_empty() => Some("NONE".to_owned()),
                 false => {
-                    let name = |role: &String| format!("{}@`%`", quoted(role));
+                    let name = |role: &String| format!("{}@`%`", quote_identifier(role));
                     Some(self.roles.iter().map(name).collect::<Vec<_>>().join(","))
                 }
             };
@@ -70,8 +71,8 @@ fn defaults(account: Option<&User>) -> Vec<String> {
 /// What SHOW GRANTS says of an account whose session has taken on these roles. A role has its own at all times.
 pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec<String> {
     let named = |user: &User| match user.admission.is_role {
-        true => quoted(&user.name),
-        false => format!("{}@`%`", quoted(&user.name)),
+        true => quote_identifier(&user.name),
+        false => format!("{}@`%`", quote_identifier(&user.name)),
     };
     let mut lines = Vec::new();
     let own: Vec<String> = account.rights.roles.keys().cloned().collect();
@@ -81,9 +82,9 @@ pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec
         let to = named(user);
         for (role, membership) in &user.rights.roles {
             let option = if membership.may_grant { " WITH ADMIN OPTION" } else { "" };
-            lines.push(format!("GRANT {} TO {to}{option}", quoted(role)));
+            lines.push(format!("GRANT {} TO {to}{option}", quote_identifier(role)));
         }
-        let option = |grant: &Grant| match grant.privileges.has(Privileges::GRANT_OPTION) {
+        let option = |grant: &Grant| match grant.privileges.contains(Privileges::GRANT_OPTION) {
             true => " WITH GRANT OPTION",
             false => "",
         };
@@ -91,7 +92,7 @@ pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec
         lines.extend(grants.map(|grant| format!("GRANT {grant} TO {to}{}", option(&grant))));
     }
     for role in defaults(Some(account)) {
-        lines.push(format!("SET DEFAULT ROLE {} FOR {}", quoted(&role), named(account)));
+        lines.push(format!("SET DEFAULT ROLE {} FOR {}", quote_identifier(&role), named(account)));
     }
     lines
 }

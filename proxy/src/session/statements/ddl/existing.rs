@@ -6,7 +6,7 @@ use super::{change::Wanted, outside, prepare, view};
 use crate::{
     cluster::{
         context::Shared,
-        schema::{self, Definition, TextRow, full_name, quoted, texts},
+        schema::{self, Definition, TextRow, full_name, texts},
         schema_change::without_counter,
     },
     error::{SqlError, number},
@@ -14,7 +14,7 @@ use crate::{
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::{
     catalog::Catalog, change::Change, declared::TableSharding, id::ShardId, schema::SchemaTold,
-    version::ClusterVersion,
+    sql::quote_identifier, version::ClusterVersion,
 };
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
 use std::{collections::BTreeMap, sync::Arc};
@@ -28,7 +28,10 @@ pub(super) async fn database(shared: &Shared, name: &str, sql: &[u8]) -> Wanted 
         // If a shard does not answer, the change itself reports that.
         let found = query(shared, shard, &schema::collation_sql(name)).await.unwrap_or_default();
         if let Some(collation) = found.into_iter().flatten().flatten().next() {
-            let sql = format!("CREATE DATABASE IF NOT EXISTS {} COLLATE {collation}", quoted(name));
+            let sql = format!(
+                "CREATE DATABASE IF NOT EXISTS {} COLLATE {collation}",
+                quote_identifier(name)
+            );
             let wanted = prepare::new_database(name, sql.as_bytes());
             return Wanted {
                 back: Some(NOTHING.into()),

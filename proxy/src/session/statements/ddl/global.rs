@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     cluster::{
-        schema::{Definition, full_name, quoted},
+        schema::{Definition, full_name},
         schema_change::of_state,
     },
     error::{SqlError, failure::Failure},
@@ -22,6 +22,7 @@ use shardline_model::{
     id::{Incarnation, TableId},
     predicate,
     schema::{NewSchemaChange, SchemaFill, SchemaTold},
+    sql::quote_identifier,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::time::Instant;
@@ -297,9 +298,13 @@ fn create_sql(own: &TableName, table: &Table, index: &GlobalIndex) -> Result<Str
         let column = column.ok_or_else(|| SqlError::no_such_key_column(source))?;
         let collation = column.collation.as_ref();
         let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
-        parts.push(format!("{} {}{collation} NOT NULL", quoted(&name), column.column_type));
+        parts.push(format!(
+            "{} {}{collation} NOT NULL",
+            quote_identifier(&name),
+            column.column_type
+        ));
     }
-    let key: Vec<String> = index.primary_key().iter().map(|name| quoted(name)).collect();
+    let key: Vec<String> = index.primary_key().iter().map(|name| quote_identifier(name)).collect();
     parts.push(format!("PRIMARY KEY ({})", key.join(", ")));
     Ok(format!("CREATE TABLE {} ({}) ENGINE=InnoDB", full_name(own), parts.join(", ")))
 }
@@ -354,18 +359,18 @@ fn fill(
 ) -> Result<SchemaFill, SqlError> {
     let types = own.key_types().map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     let group = own.group(catalog).ok_or_else(|| SqlError::internal("the index has no place"))?;
-    let columns: Vec<String> = index.columns.iter().map(|name| quoted(name)).collect();
+    let columns: Vec<String> = index.columns.iter().map(|name| quote_identifier(name)).collect();
     let owner = predicate::owner_sql(&group.placement, &types, &columns);
     let literal = |name: &String| table.column(name).map(literal_sql);
     let literals = |names: &mut dyn Iterator<Item = &String>| -> String {
         names.filter_map(literal).collect::<Vec<_>>().join(",',',")
     };
-    let is_it = index
-        .pairs()
-        .filter_map(|(name, there)| Some(format!("'{}=',{}", quoted(&there), literal(name)?)));
+    let is_it = index.pairs().filter_map(|(name, there)| {
+        Some(format!("'{}=',{}", quote_identifier(&there), literal(name)?))
+    });
     let primary: Vec<String> =
         table.unique_keys.first().map(|key| key.columns.clone()).unwrap_or_default();
-    let order: Vec<String> = primary.iter().map(|name| quoted(name)).collect();
+    let order: Vec<String> = primary.iter().map(|name| quote_identifier(name)).collect();
     let order = order.join(",");
     let present: Vec<String> = columns.iter().map(|name| format!("{name} IS NOT NULL")).collect();
     let source = TableName { database: table.database.clone(), table: table.name.clone() };
@@ -378,7 +383,7 @@ fn fill(
         full_name(&source),
         present.join(" AND "),
     );
-    let names: Vec<String> = index.pairs().map(|(_, name)| quoted(&name)).collect();
+    let names: Vec<String> = index.pairs().map(|(_, name)| quote_identifier(&name)).collect();
     let group = table.group(catalog);
     Ok(SchemaFill {
         from: group.map(|group| group.placement.shards().into_iter().collect()).unwrap_or_default(),
@@ -392,7 +397,7 @@ fn fill(
 
 /// What writes a value as SQL, in SQL.
 fn literal_sql(column: &Column) -> String {
-    let name = quoted(&column.name);
+    let name = quote_identifier(&column.name);
     let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
     match kind.unwrap_or_default() {
         "binary" | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" => {

@@ -23,7 +23,7 @@ pub(crate) mod sharding;
 
 use super::audited::Concern;
 use crate::{
-    cluster::schema::{self, Definition, full_name, quoted, texts},
+    cluster::schema::{self, Definition, full_name, texts},
     error::{SqlError, failure::Failure, number},
     execute::{
         Executor, Position,
@@ -40,6 +40,7 @@ use shardline_model::{
     change::Change,
     declared::TableSharding,
     id::ShardId,
+    sql::quote_identifier,
 };
 use shardline_router::{
     plan::{Ddl, DdlKind, Filling, ShardingClause, TableName},
@@ -155,7 +156,7 @@ impl Session {
             (self.exec.diagnostics.count(), std::mem::take(&mut self.exec.tracked));
         let mut ok = OkPacket::with_status(self.exec.status(position));
         if matches!(ddl.kind, DdlKind::DropDatabase { .. }) {
-            ok.status = ok.status.with(Status::DB_DROPPED);
+            ok.status = ok.status.union(Status::DB_DROPPED);
         }
         self.exec.client.queue_ok(&OkPacket { affected_rows, warnings, session, ..ok });
         Ok(())
@@ -381,7 +382,7 @@ pub(super) struct Filled<'a> {
 pub(crate) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError> {
     let names = prepared.columns.iter().map(|column| {
         let name = String::from_utf8(column.name.to_vec());
-        name.map(|name| quoted(&name))
+        name.map(|name| quote_identifier(&name))
     });
     names.collect::<Result<_, _>>().map_err(|_| {
         SqlError::not_supported("a column's name is not in UTF-8", "SET NAMES utf8mb4 first")

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     cluster::{
         context::Shared,
-        schema::{Definition, quoted},
+        schema::Definition,
         schema_change::{self, of_state},
     },
     error::SqlError,
@@ -18,7 +18,9 @@ use crate::{
 };
 use shardline_backend::state::{Names, SessionState};
 use shardline_meta_client::{ProposeError, RejectionKind};
-use shardline_model::{catalog::Catalog, change::Change, declared::TableSharding, id::JobId};
+use shardline_model::{
+    catalog::Catalog, change::Change, declared::TableSharding, id::JobId, sql::quote_identifier,
+};
 use shardline_router::{
     plan::{ShardingClause, TableName},
     rule,
@@ -36,9 +38,12 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// Creates a database on all shards, and registers the tables that a shard has in it already.
 pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
     super::check_database(name)?;
-    let wanted =
-        existing::database(shared, name, format!("CREATE DATABASE {}", quoted(name)).as_bytes())
-            .await;
+    let wanted = existing::database(
+        shared,
+        name,
+        format!("CREATE DATABASE {}", quote_identifier(name)).as_bytes(),
+    )
+    .await;
     let state = SessionState::new(Names::utf8mb4(), None);
     make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
     for problem in existing::register(shared, name).await {

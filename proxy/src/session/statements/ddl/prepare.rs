@@ -9,10 +9,7 @@ use super::{
     rename, replacement, unique, values,
 };
 use crate::{
-    cluster::{
-        collations,
-        schema::{full_name, quoted},
-    },
+    cluster::{collations, schema::full_name},
     error::{SqlError, failure::Failure},
     session::Session,
 };
@@ -22,6 +19,7 @@ use shardline_model::{
     declared::TableSharding,
     id::{ShardId, TableId},
     schema::{SchemaObject, SchemaTold},
+    sql::quote_identifier,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +117,7 @@ impl Session {
             DdlKind::DropGlobalIndex { table, name } => {
                 let text = rehearsal::definition_text(&mut self.exec, first_shard(catalog)?, table)
                     .await?;
-                if text.contains(&format!("\n  KEY {} (", quoted(name))) {
+                if text.contains(&format!("\n  KEY {} (", quote_identifier(name))) {
                     return self.altered_table(catalog, table, None, sql).await;
                 }
                 global::dropped(catalog, table, name)?
@@ -303,7 +301,7 @@ fn added_alone(
 pub(super) fn new_database(name: &str, sql: &[u8]) -> Wanted {
     let collation = UNKNOWN_COLLATION.to_owned();
     Wanted {
-        back: Some(format!("DROP DATABASE IF EXISTS {}", quoted(name))),
+        back: Some(format!("DROP DATABASE IF EXISTS {}", quote_identifier(name))),
         changes: vec![Change::CreateDatabase { name: name.to_owned(), home: None, collation }],
         ..of_database(name, sql)
     }

@@ -7,7 +7,7 @@ use super::{
     inverse::{self, Difference},
 };
 use crate::{
-    cluster::schema::{Definition, quoted},
+    cluster::schema::Definition,
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::statements::ddl,
@@ -16,6 +16,7 @@ use shardline_backend::state::SqlLiteral;
 use shardline_model::{
     catalog::{Catalog, Column},
     id::ShardId,
+    sql::quote_identifier,
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
@@ -197,7 +198,7 @@ async fn in_own_schema<T>(
     let names: Vec<String> =
         copies.iter().map(|copy| crate::cluster::schema::full_name(copy)).collect();
     let drop = format!("DROP {kind} IF EXISTS {}", names.join(", "));
-    let schema = format!("CREATE DATABASE IF NOT EXISTS {}", quoted(OWN_SCHEMA));
+    let schema = format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(OWN_SCHEMA));
     let done = async {
         exec.on_shard(shard, schema.as_bytes()).await?;
         exec.on_shard(shard, drop.as_bytes()).await?;

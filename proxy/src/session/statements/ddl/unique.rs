@@ -1,8 +1,8 @@
 //! Unique keys of sharded tables that do not hold the shard key. The servers have each as a plain index, by which rows
 //! are found; a global index keeps the values apart. Pure: definitions as SHOW CREATE TABLE writes them.
 
-use crate::cluster::schema::{Definition, quoted};
-use shardline_model::catalog::UniqueKey;
+use crate::cluster::schema::Definition;
+use shardline_model::{catalog::UniqueKey, sql::quote_identifier};
 
 /// What lets a server change rows that no statement names.
 const CASCADES: [&str; 6] = [
@@ -31,8 +31,8 @@ pub(super) fn taken_out(definition: &mut Definition, shard_key: &[&str]) -> Vec<
 
 /// How a definition writes the index of a key.
 pub(super) fn line(key: &UniqueKey) -> String {
-    let columns: Vec<String> = key.columns.iter().map(|name| quoted(name)).collect();
-    format!("KEY {} ({})", quoted(&key.name), columns.join(","))
+    let columns: Vec<String> = key.columns.iter().map(|name| quote_identifier(name)).collect();
+    format!("KEY {} ({})", quote_identifier(&key.name), columns.join(","))
 }
 
 /// Where a line of a definition begins with this text and says nothing else of the key's columns.

@@ -1,7 +1,7 @@
 //! Values that servers give columns by themselves, where each shard would give others or a row would change its place.
 
 use crate::{
-    cluster::schema::{Definition, full_name, quoted},
+    cluster::schema::{Definition, full_name},
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::statements::maintain,
@@ -9,6 +9,7 @@ use crate::{
 use shardline_model::{
     catalog::{Table, TableKind},
     key::KeyType,
+    sql::quote_identifier,
 };
 use shardline_router::plan::TableName;
 
@@ -19,7 +20,8 @@ const UNSTEADY: &[&str] =
 /// Refuses a shard key that has ON UPDATE in `text`, the table's SHOW CREATE TABLE.
 pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
     let changes = |name: &&str| {
-        let mut lines = text.lines().filter(|line| line.trim_start().starts_with(&quoted(name)));
+        let mut lines =
+            text.lines().filter(|line| line.trim_start().starts_with(&quote_identifier(name)));
         lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
     };
     key.iter().map(AsRef::as_ref).find(changes).map_or(Ok(()), |name| Err(SqlError::not_supported(

@@ -1,14 +1,9 @@
 //! Where a procedure's statements run: its definition, and the settings that it was made under.
 
 use super::{Stopped, frame::Frame};
-use crate::{
-    cluster::{programs::KNOWN_MAX, schema::quoted},
-    error::SqlError,
-    execute::Position,
-    session::Session,
-};
+use crate::{cluster::programs::KNOWN_MAX, error::SqlError, execute::Position, session::Session};
 use shardline_backend::state::{Names, SqlLiteral};
-use shardline_model::definer::Definer;
+use shardline_model::{definer::Definer, sql::quote_qualified};
 use shardline_router::{definer::Clauses, lexer::SqlMode, plan::TableName, procedure::Procedure};
 use shardline_wire::{OkPacket, status::Status};
 use std::sync::Arc;
@@ -56,7 +51,7 @@ impl Session {
 
     /// A procedure as the shards have it now.
     pub(super) async fn definition(&mut self, name: &TableName) -> Result<Definition, Stopped> {
-        let full = format!("{}.{}", quoted(&name.database), quoted(&name.table));
+        let full = quote_qualified(&name.database, &name.table);
         let row = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
         let row = row.rows.into_iter().next().unwrap_or_default();
         let text = |index: usize| {

@@ -1,7 +1,7 @@
 //! Where a query names tables of `information_schema` that others stand for, and how it writes their columns. Pure.
 
 use super::stand_in::CORRECTED;
-use shardline_model::predicate::quote_identifier;
+use shardline_model::sql::quote_identifier;
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
     view::SessionView,

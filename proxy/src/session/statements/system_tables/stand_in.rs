@@ -5,7 +5,7 @@ use crate::{cluster::registry::SessionView, session::statements::ddl::global::PR
 use shardline_model::{
     catalog::{Catalog, Table},
     global_index::GlobalIndex,
-    predicate::quote_identifier,
+    sql::quote_identifier,
 };
 use shardline_router::{reserved::OWN_SCHEMA, trigger};
 use shardline_txn_driver::restricted::ROLE_PREFIX;

@@ -96,11 +96,11 @@ impl Builder<'_> {
         let text = std::str::from_utf8(self.pieces.text(index)).unwrap_or_default();
         let position = text.parse::<usize>().ok().and_then(|position| position.checked_sub(1));
         let unknown = || {
-            Err(Refusal {
-                code: 1054,
-                reason: format!("Unknown column '{text}' in 'order clause'"),
-                hint: "positions count the select list's columns from 1".into(),
-            })
+            Err(Refusal::new(
+                1054,
+                format!("Unknown column '{text}' in 'order clause'"),
+                "positions count the select list's columns from 1",
+            ))
         };
         let Some(mut left) = position else { return unknown() };
         for (number, item) in self.form.items.iter().enumerate() {

@@ -9,6 +9,7 @@ use crate::{
         weight::{Comparison, Weights, column_comparison},
     },
 };
+use shardline_model::sql::quote_qualified;
 
 impl Builder<'_> {
     /// The column by which a target is compared. For `order`, an ENUM goes by its number.
@@ -63,10 +64,9 @@ impl Builder<'_> {
 
     fn column_text(&self, bound: BoundColumn) -> (Vec<u8>, Comparison) {
         let facts = &self.form.facts;
-        let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
         let instance = &facts.instances[bound.instance];
         let column = facts.definition(bound).map(|column| column.name.as_str()).unwrap_or_default();
-        let text = format!("{}.{}", quoted(&instance.name), quoted(column)).into_bytes();
+        let text = quote_qualified(&instance.name, column).into_bytes();
         let kind = facts.definition(bound).map(column_comparison);
         (text, kind.unwrap_or(Comparison::Unknown))
     }

@@ -1,0 +1,34 @@
+//! Quotes identifiers and string literals. Which escaping rule is right depends on the SQL mode of
+//! the session that reads the text, so each rule has its own function.
+
+/// A name in backticks.
+pub fn quote_identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+/// `` `database`.`name` ``.
+pub fn quote_qualified(database: &str, name: &str) -> String {
+    format!("{}.{}", quote_identifier(database), quote_identifier(name))
+}
+
+/// A string literal for a session without `NO_BACKSLASH_ESCAPES`.
+pub fn quote_string(text: &str) -> String {
+    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
+/// A string literal of standard SQL, in which a backslash is an ordinary character.
+pub fn quote_standard_string(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_escapes_its_own_characters() {
+        assert_eq!(quote_qualified("a`b", "c.d"), "`a``b`.`c.d`");
+        assert_eq!(quote_string(r"a'\b"), r"'a''\\b'");
+        assert_eq!(quote_standard_string(r"a'\b"), r"'a''\b'");
+    }
+}
