@@ -98,3 +98,6 @@ impl Hub {
         self.epoch.subscribe()
     }
 }
+
+#[cfg(test)]
+mod tests;

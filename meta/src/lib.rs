@@ -30,21 +30,10 @@ mod service;
 mod snapshot_file;
 mod state;
 mod status;
+#[cfg(test)]
+mod tests;
 mod upgrade;
 mod watch_stream;
-
-#[cfg(test)]
-mod disk_tests;
-#[cfg(test)]
-mod format_tests;
-#[cfg(test)]
-mod hub_tests;
-#[cfg(test)]
-mod migration_tests;
-#[cfg(test)]
-mod state_tests;
-#[cfg(test)]
-mod storage_tests;
 
 pub use config::{Config, ConfigError, Timing};
 pub use node::{BuildError, MetaNode, NodeError};

@@ -232,3 +232,6 @@ fn marked(result: Result<(), MarkRefusal>) -> Outcome {
         Err(refusal) => Outcome::MarkRefused(refusal),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 pub use rows::names_on_targets;
 use shardline_base::Shutdown;
 use shardline_meta_client::{
-    ClusterStatus, IncarnationState, MetaClient, ProposeError, RejectionKind,
+    MetaClient, ProposeError, RejectionKind,
+    job::{JobSet, Resumable, RunningJob, Takeover, Unfinished, resume_orphans},
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -29,11 +30,10 @@ use shardline_model::{
 use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
-use tokio::task::JoinSet;
 
 /// Between two looks at jobs.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
@@ -59,6 +59,7 @@ pub struct MoveStatus {
 
 /// Drives jobs in one process.
 pub struct Driver {
+    running: JobSet<JobId>,
     meta: Arc<MetaClient>,
     account: Account,
     settings: Settings,
@@ -86,7 +87,16 @@ impl Driver {
     ) -> Arc<Self> {
         let incarnation = Box::new(incarnation);
         let (status, paces, to_verify) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Arc::new(Self { meta, account, settings, incarnation, status, paces, to_verify })
+        Arc::new(Self {
+            running: JobSet::default(),
+            meta,
+            account,
+            settings,
+            incarnation,
+            status,
+            paces,
+            to_verify,
+        })
     }
 
     /// How fast the copies of a job are that this driver is at work on, and why.
@@ -115,86 +125,7 @@ impl Driver {
     /// Looks for jobs and drives them until it is told to stop.
     pub fn run(self: Arc<Self>, stop: Shutdown) -> BoxFuture<'static, ()> {
         // Boxed, so that copying rows is compiled with this crate's optimization level.
-        Box::pin(self.drive_jobs(stop))
-    }
-
-    async fn drive_jobs(self: Arc<Self>, stop: Shutdown) {
-        let mut running: JoinSet<JobId> = JoinSet::new();
-        let mut mine = HashSet::new();
-        let mut epochs = self.meta.subscribe();
-        loop {
-            while let Some(ended) = running.try_join_next() {
-                match ended {
-                    Ok(id) => {
-                        mine.remove(&id);
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, "a job's driver has panicked");
-                        mine.clear();
-                        running.abort_all();
-                    }
-                }
-            }
-            if let Some(me) = (self.incarnation)() {
-                for job in self.adoptable(me, &mine).await {
-                    if self.adopt(&job, me).await {
-                        mine.insert(job.id);
-                        running.spawn(JobRun::new(self.clone(), job.id, me).run());
-                    }
-                }
-            }
-            tokio::select! {
-                () = stop.triggered() => return,
-                _ = epochs.changed() => tokio::time::sleep(LOOK_PAUSE / 10).await,
-                () = tokio::time::sleep(LOOK_PAUSE) => {}
-            }
-        }
-    }
-
-    /// Jobs that are to be driven and that nobody drives.
-    async fn adoptable(&self, me: Incarnation, mine: &HashSet<JobId>) -> Vec<Arc<Job>> {
-        let catalog = self.meta.catalog();
-        let open = |job: &&Arc<Job>| !mine.contains(&job.id) && is_driven(&catalog, job);
-        let open: Vec<_> = catalog.jobs.values().filter(open).cloned().collect();
-        if open.is_empty() {
-            return Vec::new();
-        }
-        let Ok(status) = self.meta.cluster_status().await else { return Vec::new() };
-        if !status.confirmed {
-            return Vec::new();
-        }
-        let free = |job: &Arc<Job>| match job.state.owner {
-            None => true,
-            Some(owner) => owner == me || !is_live(&status, owner),
-        };
-        let free = open.into_iter().filter(free);
-        let (mut tables, mut jobs): (Vec<_>, Vec<_>) = free.partition(|job| is_for_good(job));
-        // The newest first: somebody may wait for it.
-        tables.sort_by_key(|job| Reverse(job.id));
-        let running = mine.iter().filter_map(|id| catalog.jobs.get(id));
-        let running = running.filter(|job| is_for_good(job)).count();
-        jobs.extend(tables.into_iter().take(TABLES_AT_ONCE.saturating_sub(running)));
-        jobs
-    }
-
-    /// Makes this process the owner of a job; false when somebody else was faster.
-    async fn adopt(&self, job: &Job, me: Incarnation) -> bool {
-        let id = job.id;
-        if job.state.owner == Some(me) {
-            return true;
-        }
-        let state = JobState { owner: Some(me), ..job.state.clone() };
-        match self.change(Change::SetJob { id, from: job.since, state }).await {
-            Ok(Some(_)) => {
-                tracing::info!(job = %id, "a job is driven here from now on");
-                true
-            }
-            Ok(None) => false,
-            Err(error) => {
-                tracing::warn!(job = %id, %error, "a job cannot be taken over");
-                false
-            }
-        }
+        Box::pin(resume_orphans(self.clone(), self.meta.clone(), stop))
     }
 
     /// Makes a change; None when what it stands on has changed.
@@ -220,13 +151,46 @@ impl Driver {
     /// Whether every proxy acts by an epoch or a newer one, and nothing of one that has ended can
     /// reach a shard any more.
     async fn is_acknowledged(&self, since: Epoch) -> bool {
-        let Ok(status) = self.meta.cluster_status().await else { return false };
-        let acknowledged = status
-            .leases
-            .iter()
-            .all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since));
-        let fenced = status.incarnations.iter().all(|one| one.state != IncarnationState::Ended);
-        status.confirmed && status.epoch >= since && acknowledged && fenced
+        self.meta.cluster_status().await.is_ok_and(|status| status.is_acknowledged(since))
+    }
+}
+
+impl Resumable for Driver {
+    type Id = JobId;
+    const TAKEOVER: Takeover = Takeover::AfterLease;
+
+    fn incarnation(&self) -> Option<Incarnation> {
+        (self.incarnation)()
+    }
+
+    fn running(&self) -> &JobSet<JobId> {
+        &self.running
+    }
+
+    fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<JobId>> {
+        let mut jobs: Vec<_> =
+            catalog.jobs.values().filter(|job| is_driven(catalog, job)).collect();
+        // Of the reshards that finish by themselves the newest is first: a client may wait for it.
+        jobs.sort_by_key(|job| is_for_good(job).then_some(Reverse(job.id)));
+        let unfinished = |job: &Arc<Job>| {
+            let (id, owner) = (job.id, job.state.owner);
+            let state = JobState { owner: Some(me), ..job.state.clone() };
+            let claim =
+                (owner != Some(me)).then_some(Change::SetJob { id, from: job.since, state });
+            Unfinished { id, owner, claim }
+        };
+        jobs.into_iter().map(unfinished).collect()
+    }
+
+    fn admits(&self, job: &Unfinished<JobId>, _: Incarnation) -> bool {
+        let catalog = self.meta.catalog();
+        let reshards = || catalog.jobs.values().filter(|job| is_for_good(job));
+        reshards().all(|other| other.id != job.id)
+            || reshards().filter(|job| self.running.get(&job.id).is_some()).count() < TABLES_AT_ONCE
+    }
+
+    async fn resume(self: Arc<Self>, job: RunningJob<JobId>, me: Incarnation) {
+        JobRun::new(self, job.id, me).run().await;
     }
 }
 
@@ -254,9 +218,4 @@ fn is_driven(catalog: &Catalog, job: &Job) -> bool {
 /// Whether a job spreads a table anew and ends by itself.
 fn is_for_good(job: &Job) -> bool {
     matches!(job.kind, JobKind::Full { .. }) && job.state.wish == Wish::Finish
-}
-
-fn is_live(status: &ClusterStatus, owner: Incarnation) -> bool {
-    let live = |state| matches!(state, IncarnationState::Live(_));
-    status.incarnations.iter().any(|one| one.incarnation == owner && live(one.state))
 }

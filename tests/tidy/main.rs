@@ -2,6 +2,7 @@
 
 mod crates;
 mod files;
+mod folders;
 mod links;
 
 use std::path::{Path, PathBuf};

@@ -4,7 +4,7 @@
 use crate::{Api, call::Call, endpoint::Endpoint, identity::Via};
 use shardline_admin::{error::OperationError, secret};
 use shardline_model::access::AuditNote;
-use shardline_operations::approvals::{Approval, ApprovalState};
+use shardline_operations::access::approvals::{Approval, ApprovalState};
 
 fn waits(id: u64) -> OperationError {
     let message = format!("a second person must approve this: approval {id} waits");
@@ -23,12 +23,12 @@ impl Api {
     ) -> Result<Option<u64>, OperationError> {
         // Whoever may read the cluster's folder can end it alone, in need; that is noted.
         let in_need = endpoint.id == "setApprovalPolicy" && call.identity.via == Via::Local;
-        if !endpoint.needs_two() || in_need || !self.operations.approval_policy().required {
+        if !endpoint.needs_two() || in_need || !self.operations.access.approval_policy().required {
             return Ok(None);
         }
         let sent = format!("{:?}{:?}{:?}", call.path, call.query, call.body);
         let sent = secret::hex(&secret::hash(&sent));
-        for (open, request) in self.operations.open_approvals(&note.user, endpoint.id) {
+        for (open, request) in self.operations.access.open_approvals(&note.user, endpoint.id) {
             if !self.passwords.verify(sent.clone(), Some(request)).await? {
                 continue;
             }
@@ -36,7 +36,7 @@ impl Api {
                 return Err(waits(open.id));
             }
             let (from, to) = (ApprovalState::Approved, ApprovalState::Used);
-            self.operations.turn_approval(open.id, from, to).await?;
+            self.operations.access.turn_approval(open.id, from, to).await?;
             return Ok(Some(open.id));
         }
         let approval = Approval {
@@ -47,13 +47,13 @@ impl Api {
             ..Approval::default()
         };
         let request = self.passwords.hash(sent).await?;
-        Err(waits(self.operations.ask_approval(approval, request).await?))
+        Err(waits(self.operations.access.ask_approval(approval, request).await?))
     }
 
     /// A change that was approved has come to nothing: it may be tried again.
     pub(super) async fn give_back(&self, id: u64) {
         let (from, to) = (ApprovalState::Used, ApprovalState::Approved);
-        if let Err(error) = self.operations.turn_approval(id, from, to).await {
+        if let Err(error) = self.operations.access.turn_approval(id, from, to).await {
             tracing::warn!(id, %error, "an approval is used up, though its change failed");
         }
     }

@@ -12,7 +12,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
-use shardline_operations::{Operations, live::Sight};
+use shardline_operations::{Operations, statistics::live::Sight};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 /// The longest text that is noted of a state, in bytes.

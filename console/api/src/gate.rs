@@ -40,7 +40,7 @@ impl Api {
             Ok(reply) => reply.into_response(),
             Err(error) => Refused(error).into_response(),
         };
-        let epoch = self.operations.plans_epoch();
+        let epoch = self.operations.access.plans_epoch();
         if let Ok(tag) = HeaderValue::from_str(&format!("\"{epoch}\"")) {
             response.headers_mut().insert(header::ETAG, tag);
         }
@@ -168,7 +168,7 @@ impl Api {
             return Some(Identity::new(LOCAL_USER, Role::Admin, Via::Local));
         }
         let id = token.strip_prefix("sl_")?.split('_').next()?;
-        let access = self.operations.access();
+        let access = self.operations.access.access();
         let known = access.tokens.get(id)?;
         let user = access.users.get(&known.user).filter(|user| !user.disabled)?;
         let over = known.expires_unix_s.is_some_and(|end| end <= shardline_base::unix_s());
@@ -186,7 +186,7 @@ impl Api {
         let mut identity = match session.since {
             None => Identity::new(&session.user, Role::Admin, session.via),
             Some(since) => {
-                let access = self.operations.access();
+                let access = self.operations.access.access();
                 let user = access.users.get(&session.user)?;
                 if user.disabled || user.since != since {
                     return None;
@@ -214,7 +214,7 @@ impl Api {
     /// Whether the catalog is what the caller saw.
     fn check_match(&self, headers: &HeaderMap) -> Result<(), OperationError> {
         let Some(wanted) = headers.get(header::IF_MATCH) else { return Ok(()) };
-        let epoch = self.operations.plans_epoch();
+        let epoch = self.operations.access.plans_epoch();
         let wanted = wanted.to_str().unwrap_or_default().trim();
         let fits = wanted == "*"
             || wanted.split(',').any(|one| one.trim().trim_matches('"') == epoch.to_string());
@@ -301,7 +301,7 @@ impl Api {
             detail,
         };
         // Nothing is done that could not be noted.
-        self.operations.note(note.clone()).await?;
+        self.operations.access.note(note.clone()).await?;
         let outcome = match self.admit(endpoint, &call, &note).await {
             Ok(approval) => {
                 let outcome = (endpoint.handler)(call.clone()).await;
@@ -328,7 +328,7 @@ impl Api {
                 note.detail = cut(&format!("{}: {}", error.code, error.message));
             }
         }
-        if let Err(error) = self.operations.note(note).await {
+        if let Err(error) = self.operations.access.note(note).await {
             // The line before says that it was asked for.
             tracing::error!(operation = endpoint.id, %error, "what became of it is not in the audit log");
         }

@@ -16,7 +16,6 @@ use shardline_admin::error::OperationError;
 use std::{
     borrow::Cow,
     collections::BTreeMap,
-    fmt::Write as _,
     io::Write as _,
     sync::{Arc, OnceLock},
 };

@@ -1,6 +1,8 @@
 //! The cluster as a whole: what is up, and one sentence about it.
 
-use crate::{Operations, ShardView, upgrade::ClusterVersionView};
+use crate::{
+    Operations, ShardView, control::upgrade::ClusterVersionView, statistics::live::PointView,
+};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +19,6 @@ use shardline_monitor::{
     alarms::Alarm,
     inspection::{Language, Level},
 };
-use shardline_proxy::telemetry::stats::Point;
 use std::time::Duration;
 
 /// How long a server may take to say how it is.
@@ -72,40 +73,6 @@ pub struct UpCount {
     pub up: u64,
     /// All. Of the shards those that have rows.
     pub all: u64,
-}
-
-/// Rates of a moment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct PointView {
-    /// Its end, in seconds since 1970.
-    pub unix_s: u64,
-    /// Statements that ended in a second.
-    pub statements_per_s: f64,
-    /// Those that failed.
-    pub errors_per_s: f64,
-    /// Half of them took no longer, in microseconds.
-    pub p50_us: Option<u64>,
-    /// Of a hundred all but one took no longer.
-    pub p99_us: Option<u64>,
-    /// The most sessions.
-    pub sessions: u64,
-    /// The most statements that ran at a time.
-    pub running: u64,
-}
-
-impl From<&Point> for PointView {
-    fn from(point: &Point) -> Self {
-        let rate = |count: u64| count as f64 / point.seconds.max(1) as f64;
-        Self {
-            unix_s: point.unix_s,
-            statements_per_s: rate(point.statements),
-            errors_per_s: rate(point.errors),
-            p50_us: point.p50_us(),
-            p99_us: point.p99_us(),
-            sessions: point.sessions,
-            running: point.running,
-        }
-    }
 }
 
 /// The cluster.
@@ -228,11 +195,13 @@ impl Operations {
     /// # Errors
     /// None: what cannot be reached is what it says.
     pub async fn cluster(&self) -> ClusterView {
-        let catalog = self.catalog();
-        let (shards, status) =
-            tokio::join!(self.shards_by_catalog(&catalog), self.meta.cluster_status());
+        let catalog = self.control.catalog();
+        let (shards, status) = tokio::join!(
+            self.topology.shards_by_catalog(&catalog),
+            self.control.meta.cluster_status()
+        );
         let status = status.ok();
-        let inside = self.inside.get();
+        let inside = self.statistics.inside.get();
         let running =
             |job: &&std::sync::Arc<shardline_model::moves::Job>| !job.state.phase.is_over();
         let proxies = status.as_ref().map_or(0, |status| status.leases.len() as u64);
@@ -240,7 +209,7 @@ impl Operations {
         let behind = status.as_ref().map_or(0, |status| late_nodes(status).len() as u64);
         let now = inside.and_then(|inside| inside.statistics().last_point());
         let now = now.map(|point| PointView::from(&point));
-        let alarms = self.alarms(false, Language::English);
+        let alarms = self.monitoring.alarms(false, Language::English);
         ClusterView {
             name: catalog.cluster.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -262,7 +231,7 @@ impl Operations {
 
     /// All servers of all shards.
     pub async fn server_views(&self) -> Vec<ServerView> {
-        let catalog = self.catalog();
+        let catalog = self.control.catalog();
         let mut asked = Vec::new();
         for shard in catalog.shards.values() {
             asked.push(self.server_view(&shard.name, "primary", &shard.primary));
@@ -278,7 +247,7 @@ impl Operations {
             shard: shard.to_owned(),
             role: role.to_owned(),
             address: format!("{}:{}", address.host, address.port),
-            zone: self.catalog().zone_of(&address.host, address.port).map(str::to_owned),
+            zone: self.control.catalog().zone_of(&address.host, address.port).map(str::to_owned),
             ..ServerView::default()
         };
         let asked = tokio::time::timeout(ASK_MAX, self.ask_server(shard, address, &mut view)).await;
@@ -296,7 +265,7 @@ impl Operations {
         address: &ServerAddress,
         view: &mut ServerView,
     ) -> Result<(), OperationError> {
-        let mut server = self.server(shard, address).await?;
+        let mut server = self.control.server(shard, address).await?;
         let row = server.texts("SELECT VERSION(), @@max_connections, @@read_only").await?;
         let mut values = row.into_iter().next().unwrap_or_default().into_iter();
         view.version = values.next();
@@ -319,8 +288,8 @@ impl Operations {
     /// The metadata service does not answer.
     pub async fn proxies(&self) -> Result<Vec<ProxyView>, OperationError> {
         let status = self.meta_status().await?;
-        let here = self.inside.get().and_then(|inside| inside.proxy());
-        let catalog = self.catalog();
+        let here = self.statistics.inside.get().and_then(|inside| inside.proxy());
+        let catalog = self.control.catalog();
         let live = status.leases.iter().map(|lease| ProxyView {
             id: lease.proxy.0,
             incarnation: lease.incarnation.0,
@@ -344,7 +313,7 @@ impl Operations {
     /// None of them answers.
     pub async fn meta_nodes(&self) -> Result<Vec<MetaNodeView>, OperationError> {
         let status = self.meta_status().await?;
-        let catalog = self.catalog();
+        let catalog = self.control.catalog();
         let view = |node: &shardline_meta_client::rpc::NodeStatus| MetaNodeView {
             id: node.id,
             address: node.address.clone(),
@@ -362,7 +331,8 @@ impl Operations {
     }
 
     async fn meta_status(&self) -> Result<ClusterStatus, OperationError> {
-        self.meta
+        self.control
+            .meta
             .cluster_status()
             .await
             .map_err(|error| OperationError::unavailable("metadata", shardline_base::chain(&error)))

@@ -2,10 +2,12 @@
 
 use crate::{
     JobVerb, JobView, Operations, PlanRequest, ShardView, StartRequest,
-    joining::AddRequest,
-    live::{DigestOrder, DigestView, SessionRow, ShardTimeView, Sight, SlowView},
-    replicas::{
-        AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+    statistics::live::{DigestOrder, DigestView, SessionRow, ShardTimeView, Sight, SlowView},
+    topology::{
+        joining::AddRequest,
+        replicas::{
+            AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
+        },
     },
     words::{goal, number, throttle, until},
 };
@@ -177,9 +179,11 @@ fn job_row(job: &JobView) -> Vec<Option<String>> {
 impl Operations {
     async fn rows_of(&self, table: VirtualTable) -> OperationTable {
         match table {
-            VirtualTable::Jobs => table_of(&JOBS, self.jobs().await.iter().map(job_row).collect()),
+            VirtualTable::Jobs => {
+                table_of(&JOBS, self.rebalancing.jobs().await.iter().map(job_row).collect())
+            }
             VirtualTable::Moves => {
-                let jobs = self.jobs().await;
+                let jobs = self.rebalancing.jobs().await;
                 let moves = jobs.iter().flat_map(|job| &job.moves).map(|one| {
                     vec![
                         some(one.id),
@@ -201,7 +205,7 @@ impl Operations {
                 table_of(&MOVES, moves.collect())
             }
             VirtualTable::Shards => {
-                let shards = self.shards().await;
+                let shards = self.topology.shards().await;
                 let rows = shards.iter().map(|shard| {
                     vec![
                         some(shard.id),
@@ -228,7 +232,7 @@ impl Operations {
 
     /// Rows of what proxies know; none where this process has none.
     async fn session_texts(&self) -> Vec<Vec<Option<String>>> {
-        let sessions = self.session_rows(true).await.map(|all| all.items);
+        let sessions = self.statistics.session_rows(true).await.map(|all| all.items);
         let row = |one: SessionRow| {
             vec![
                 some(one.id),
@@ -260,11 +264,11 @@ impl Operations {
                 one.owner,
             ]
         };
-        self.alarms(true, Language::English).into_iter().map(row).collect()
+        self.monitoring.alarms(true, Language::English).into_iter().map(row).collect()
     }
 
     async fn digest_texts(&self) -> Vec<Vec<Option<String>>> {
-        let all = self.digests(DigestOrder::Time, DIGEST_ROWS_MAX, None, true).await;
+        let all = self.statistics.digests(DigestOrder::Time, DIGEST_ROWS_MAX, None, true).await;
         let row = |one: DigestView| {
             vec![
                 some(one.id),
@@ -299,7 +303,7 @@ impl Operations {
                 some(shards.join(", ")),
             ]
         };
-        let slow = self.slow(SLOW_ROWS_MAX, Sight::Texts).await.map(|all| all.items);
+        let slow = self.statistics.slow(SLOW_ROWS_MAX, Sight::Texts).await.map(|all| all.items);
         slow.unwrap_or_default().into_iter().rev().map(row).collect()
     }
 
@@ -320,7 +324,7 @@ impl Operations {
                 some(note.text),
             ]
         };
-        table_of(&columns, self.supervisor_notes(shard).into_iter().map(row).collect())
+        table_of(&columns, self.topology.supervisor_notes(shard).into_iter().map(row).collect())
     }
 
     /// One procedure, in the audit log before and after, but for what only looks.
@@ -335,7 +339,7 @@ impl Operations {
         if looks.iter().any(|only| name.eq_ignore_ascii_case(only)) {
             return self.procedure(name, arguments).await;
         }
-        if self.approval_policy().required {
+        if self.access.approval_policy().required {
             let message = "changes need two people here, and a CALL cannot wait for the second one";
             return Err(OperationError::precondition("approval_needed", message)
                 .hint("use the command line, the console or the API"));
@@ -355,14 +359,14 @@ impl Operations {
             after: None,
             detail: text(arguments.join(", ")),
         };
-        self.note(note.clone()).await?;
+        self.access.note(note.clone()).await?;
         let done = self.procedure(name, arguments).await;
         note.unix_s = unix_s();
         (note.phase, note.detail) = match &done {
             Ok(_) => (AuditPhase::Done, String::new()),
             Err(error) => (AuditPhase::Refused, text(error.message.clone())),
         };
-        if let Err(error) = self.note(note).await {
+        if let Err(error) = self.access.note(note).await {
             // The line before says that it was asked for.
             tracing::error!(procedure = name, %error, "what became of it is not in the audit log");
         }
@@ -379,29 +383,31 @@ impl Operations {
         let jobs = |job: &JobView| table_of(&JOBS, vec![job_row(job)]);
         match (name.as_str(), arguments) {
             ("rebalance_plan", words) => {
-                let plan = self.plan(&goal(words)?).await?;
+                let plan = self.rebalancing.plan(&goal(words)?).await?;
                 Ok(planned(&plan))
             }
-            ("key_samples", []) => Ok(table_of(&KEY_SAMPLES, self.sample_texts())),
+            ("key_samples", []) => Ok(table_of(&KEY_SAMPLES, self.statistics.sample_texts())),
             ("seen", [what, since]) => {
-                let rows = self.seen_texts(what, number(since)?).ok_or_else(|| {
+                let rows = self.statistics.seen_texts(what, number(since)?).ok_or_else(|| {
                     OperationError::usage("what is seen are digests, slow or points")
                 })?;
                 Ok(table_of(&[("value", false)], rows))
             }
             ("rebalance_simulate", words) => {
                 let request = PlanRequest { simulate: true, ..goal(words)? };
-                Ok(foretold(&self.plan(&request).await?))
+                Ok(foretold(&self.rebalancing.plan(&request).await?))
             }
             ("rebalance_start", words) => {
                 let (until, words) = until(words)?;
                 let goal = Some(goal(&words)?);
-                let started =
-                    self.start(StartRequest { goal, until, ..StartRequest::default() }).await?;
+                let started = self
+                    .rebalancing
+                    .start(StartRequest { goal, until, ..StartRequest::default() })
+                    .await?;
                 Ok(started.job.as_ref().map_or_else(|| table_of(&JOBS, Vec::new()), jobs))
             }
             ("job", [verb, id]) if verb.eq_ignore_ascii_case("verify") => {
-                Ok(jobs(&self.verify(number(id)?).await?))
+                Ok(jobs(&self.rebalancing.verify(number(id)?).await?))
             }
             ("job", [verb, id]) => {
                 let verb = JobVerb::of(verb).ok_or_else(|| {
@@ -411,38 +417,38 @@ impl Operations {
                         names.join(", ")
                     ))
                 })?;
-                Ok(jobs(&self.job_verb(number(id)?, verb).await?))
+                Ok(jobs(&self.rebalancing.job_verb(number(id)?, verb).await?))
             }
-            ("rebalance_verify", [id]) => Ok(jobs(&self.verify(number(id)?).await?)),
+            ("rebalance_verify", [id]) => Ok(jobs(&self.rebalancing.verify(number(id)?).await?)),
             ("job_throttle", [id, settings @ ..]) => {
-                Ok(jobs(&self.throttle(number(id)?, &throttle(settings)?).await?))
+                Ok(jobs(&self.rebalancing.throttle(number(id)?, &throttle(settings)?).await?))
             }
             ("shard_add", [shard, primary]) => {
                 let primary = Some(primary.clone());
                 let request = AddRequest { name: shard.clone(), primary, ..AddRequest::default() };
-                self.add_shard(&request).await?;
+                self.topology.add_shard(&request).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)
             }
             ("shard_add_local", [shard]) => {
                 let request =
                     AddRequest { name: shard.clone(), local: true, ..AddRequest::default() };
-                self.add_shard(&request).await?;
+                self.topology.add_shard(&request).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)
             }
             ("shard_drain", [shard]) => {
-                let started = self.drain_shard(shard, StartRequest::default()).await?;
+                let started = self.topology.drain_shard(shard, StartRequest::default()).await?;
                 let mut all = table_of(&JOBS, Vec::new());
                 for id in started.jobs() {
-                    all.rows.extend(jobs(&self.job(id).await?).rows);
+                    all.rows.extend(jobs(&self.rebalancing.job(id).await?).rows);
                 }
                 Ok(all)
             }
             ("shard_undrain", [shard]) => {
-                self.undrain_shard(shard).await?;
+                self.topology.undrain_shard(shard).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)
             }
             ("shard_remove", [shard]) => {
-                self.remove_shard(shard).await?;
+                self.topology.remove_shard(shard).await?;
                 Ok(self.rows_of(VirtualTable::Shards).await)
             }
             (name, arguments) => {
@@ -452,7 +458,7 @@ impl Operations {
                 match JobVerb::ALL.iter().find(|verb| name == format!("rebalance_{}", verb.name()))
                 {
                     Some(verb) => match arguments {
-                        [id] => Ok(jobs(&self.job_verb(number(id)?, *verb).await?)),
+                        [id] => Ok(jobs(&self.rebalancing.job_verb(number(id)?, *verb).await?)),
                         _ => Err(OperationError::usage(format!("CALL shardline.{name}(job)"))),
                     },
                     None => Err(OperationError::usage(format!(
@@ -477,19 +483,20 @@ impl Operations {
         Some(match (name, arguments) {
             ("shard_switchover", [shard, to @ ..]) if to.len() < 2 => {
                 let request = SwitchoverRequest { to: to.first().cloned() };
-                self.switch_over(shard, &request).await.map(|done| switched(&done))
+                self.topology.switch_over(shard, &request).await.map(|done| switched(&done))
             }
             ("shard_add_replica", [shard, server @ ..]) if server.len() < 2 => {
                 let server = server.first().cloned();
                 let request = AddReplicaRequest { local: server.is_none(), server };
-                self.shown(self.add_replica(shard, &request).await).await
+                self.shown(self.topology.add_replica(shard, &request).await).await
             }
             ("shard_remove_replica", [shard, replica]) => {
                 let request = RemoveReplicaRequest { replica: replica.clone(), force: false };
-                self.shown(self.remove_replica(shard, &request).await).await
+                self.shown(self.topology.remove_replica(shard, &request).await).await
             }
             ("failover_policy", [policy]) => {
-                let set = self.set_failover(&FailoverRequest { policy: policy.clone() }).await;
+                let set =
+                    self.topology.set_failover(&FailoverRequest { policy: policy.clone() }).await;
                 set.map(|set| table_of(&[("policy", false)], vec![vec![some(set.policy)]]))
             }
             ("supervisor_journal", []) => Ok(self.journal_rows(None)),
@@ -510,7 +517,7 @@ impl Operations {
 
 impl ProxyOperations for Operations {
     fn call(self: Arc<Self>, caller: Caller, procedure: String, arguments: Vec<String>) -> Answer {
-        let runtime = self.runtime.clone();
+        let runtime = self.recovery.runtime.clone();
         // A task of its own: the session may go away in the middle.
         let call = async move {
             let done = self.procedure_noted(&caller, &procedure, &arguments).await;
@@ -521,7 +528,7 @@ impl ProxyOperations for Operations {
     }
 
     fn table(self: Arc<Self>, table: VirtualTable) -> Answer {
-        let runtime = self.runtime.clone();
+        let runtime = self.recovery.runtime.clone();
         let read = runtime.spawn(async move { self.rows_of(table).await });
         Box::pin(async move { read.await.map_err(|error| broken(&error)) })
     }

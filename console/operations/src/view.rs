@@ -2,7 +2,10 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use shardline_admin::{error::OperationError, server::Values};
+use shardline_model::catalog::{Catalog, Shard};
 use shardline_rebalancer::plan::RebalancePlan;
+use std::sync::Arc;
 
 /// A shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -212,4 +215,20 @@ impl<T> Listing<T> {
         let (api_version, kind) = ("shardline/v1".to_owned(), kind.to_owned());
         Self { api_version, kind, items, missing: Vec::new() }
     }
+}
+
+/// The shard of a name.
+pub(crate) fn named<'a>(
+    catalog: &'a Catalog,
+    name: &str,
+) -> Result<&'a Arc<Shard>, OperationError> {
+    catalog.shard_named(name).ok_or_else(|| {
+        OperationError::not_found("shard", name).hint("shardline shard list shows them")
+    })
+}
+
+/// Texts of a row, lossy; NULL is the empty one.
+pub(crate) fn text(row: &Values, place: usize) -> String {
+    let value = row.get(place).and_then(Option::as_ref);
+    value.map_or_else(String::new, |bytes| String::from_utf8_lossy(bytes).into_owned())
 }

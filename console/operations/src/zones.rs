@@ -116,7 +116,7 @@ impl Operations {
             let name = zone.map(str::to_owned);
             zones.entry(name.clone()).or_insert_with(|| ZoneView { name, ..ZoneView::default() })
         }
-        let catalog = self.catalog();
+        let catalog = self.control.catalog();
         for shard in catalog.shards.values() {
             let zone = |address: &ServerAddress| catalog.zone_of(&address.host, address.port);
             at(&mut zones, zone(&shard.primary)).primaries.push(shard.name.clone());
@@ -160,7 +160,7 @@ impl Operations {
         members: &[String],
         zone: Option<&str>,
     ) -> Result<Vec<ZoneView>, OperationError> {
-        let catalog = self.catalog();
+        let catalog = self.control.catalog();
         let names: Vec<String> =
             members.iter().map(|text| member(&catalog, text)).collect::<Result<_, _>>()?;
         if names.is_empty() {
@@ -175,7 +175,7 @@ impl Operations {
                 (None, Some(from)) => Change::DropRecord { kind, name, from },
                 (None, None) => continue,
             };
-            self.propose(change).await?;
+            self.control.propose(change).await?;
         }
         self.zones().await
     }
@@ -186,7 +186,7 @@ impl Operations {
     /// There is no such zone, or this process watches over no servers. What a shard says against it is told
     /// with the others.
     pub async fn switch_zone_over(&self, zone: &str) -> Result<ZoneSwitched, OperationError> {
-        let catalog = self.catalog();
+        let catalog = self.control.catalog();
         let is_there =
             |address: &ServerAddress| catalog.zone_of(&address.host, address.port) == Some(zone);
         let shards = || catalog.shards.values();
@@ -199,8 +199,9 @@ impl Operations {
             let mut reason = "it has no replica there".to_owned();
             let mut done = None;
             for replica in shard.replicas.iter().filter(|replica| is_there(replica)) {
-                let request = crate::replicas::SwitchoverRequest { to: Some(place(replica)) };
-                match self.switch_over(&shard.name, &request).await {
+                let request =
+                    crate::topology::replicas::SwitchoverRequest { to: Some(place(replica)) };
+                match self.topology.switch_over(&shard.name, &request).await {
                     Ok(switched) => {
                         done = Some(switched);
                         break;

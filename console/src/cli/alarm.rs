@@ -16,7 +16,7 @@ use shardline_monitor::alarms::{
     receiver::{Form, Receiver},
 };
 use shardline_operations::{
-    alarms::{AckRequest, RuleView, SilenceRequest},
+    monitoring::alarms::{AckRequest, RuleView, SilenceRequest},
     view::Listing,
 };
 

@@ -9,7 +9,7 @@ use super::{
 use shardline_admin::{exit::Failure, time::moment};
 use shardline_api::handlers::Empty;
 use shardline_operations::{
-    approvals::{Approval, ApprovalPolicy},
+    access::approvals::{Approval, ApprovalPolicy},
     view::Listing,
 };
 

@@ -23,8 +23,10 @@ use shardline_admin::{
 use shardline_backup::logical::{progress::ProgressView, seal::Identities};
 use shardline_local::account::write_secret;
 use shardline_operations::{
-    backups::{BackupRequest, BackupView, FAILED, VerifyRequest},
-    restores::{RestorePlan, RestoreRequest, RestoreView},
+    recovery::{
+        backups::{BackupRequest, BackupView, FAILED, VerifyRequest},
+        restores::{RestorePlan, RestoreRequest, RestoreView},
+    },
     view::Listing,
 };
 use std::{

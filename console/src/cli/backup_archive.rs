@@ -9,7 +9,7 @@ use shardline_backup::{
     archive::{copies::fetch, record::Form},
     logical::{bucket::Bucket, seal::Identities},
 };
-use shardline_operations::archives::{ArchiveSettings, ArchiveView};
+use shardline_operations::recovery::archives::{ArchiveSettings, ArchiveView};
 
 const PATH: &str = "/api/v1/backup-archive";
 

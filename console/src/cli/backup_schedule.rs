@@ -11,7 +11,7 @@ use shardline_admin::{
     time::moment,
 };
 use shardline_operations::{
-    schedules::{Schedule, ScheduleView},
+    recovery::schedules::{Schedule, ScheduleView},
     view::Listing,
 };
 

@@ -25,8 +25,10 @@ use shardline_config::{
     step::{By, Step},
 };
 use shardline_operations::{
-    configuration::{
-        ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
+    configuring::{
+        apply::{ApplyRequest, ApplyView},
+        file::{ConfigPlan, ConfigRequest, ConfigView},
+        versions::ConfigVersion,
     },
     view::Listing,
 };

@@ -24,7 +24,10 @@ use shardline_config::{self as config, ClusterFile, Seed, bootstrap as sow, seed
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_model::version::ClusterVersion;
 use shardline_operations::{
-    configuration::{ApplyRequest, ApplyView, ConfigPlan},
+    configuring::{
+        apply::{ApplyRequest, ApplyView},
+        file::ConfigPlan,
+    },
     view::Listing,
     zones::{ZoneMembers, ZoneView},
 };

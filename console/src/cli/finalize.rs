@@ -6,7 +6,7 @@ use super::{
 use shardline_admin::exit::{Failure, Reason};
 use shardline_api::handlers::Empty;
 use shardline_model::version::ClusterVersion;
-use shardline_operations::{cluster::ClusterView, upgrade::ClusterVersionView};
+use shardline_operations::{cluster::ClusterView, control::upgrade::ClusterVersionView};
 
 /// Raises the cluster version, after the operator has confirmed that rollback ends here.
 pub(super) async fn run(arguments: &FinalizeArguments) -> Result<(), Failure> {

@@ -21,8 +21,10 @@ use shardline_monitor::inspection::{
     Finding, Level, Report, checks::CheckView, document, report::Difference,
 };
 use shardline_operations::{
-    inspection_schedule::{InspectionSchedule, InspectionScheduleView},
-    inspections::{InspectRequest, ReportLine},
+    monitoring::{
+        inspection_schedule::{InspectionSchedule, InspectionScheduleView},
+        inspections::{InspectRequest, ReportLine},
+    },
     view::Listing,
 };
 

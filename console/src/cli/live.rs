@@ -16,16 +16,18 @@ use shardline_admin::{
 };
 use shardline_api::handlers::live::{ExplainRequest, KillRequest, Killed};
 use shardline_operations::{
-    advice::{KeyAdvice, KeyCandidate},
-    capacity::CapacityView,
     cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
-    heat::HeatView,
-    live::{
-        DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow, ShardTimeView,
-        SlowView, TransactionRow,
+    monitoring::capacity::CapacityView,
+    statistics::{
+        advice::{KeyAdvice, KeyCandidate},
+        heat::HeatView,
+        live::{
+            DigestListing, DigestView, PlanView, SeriesView, ServerPlanView, SessionRow,
+            ShardTimeView, SlowView, TransactionRow,
+        },
+        streams::StreamView,
+        tables::{DatabaseView, TableView},
     },
-    streams::StreamView,
-    tables::{DatabaseView, TableView},
     view::Listing,
 };
 

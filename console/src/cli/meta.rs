@@ -7,7 +7,7 @@ use shardline_api::server::Readiness;
 use shardline_base::{BackoffConfig, Shutdown, chain};
 use shardline_config::{self as config, Seed, bootstrap as sow, seed};
 use shardline_meta_client::{ClientConfig, MetaClient};
-use shardline_operations::upgrade;
+use shardline_operations::control::upgrade;
 use std::{collections::BTreeMap, env, time::Duration};
 
 /// How long the node may take to stop.

@@ -15,7 +15,7 @@ use shardline_admin::exit::Failure;
 use shardline_failover::Switched;
 use shardline_operations::{
     ShardView,
-    replicas::{
+    topology::replicas::{
         AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
     },
     view::Listing,

@@ -13,7 +13,7 @@ use super::{
 };
 use shardline_admin::exit::Failure;
 use shardline_operations::{
-    PlanRequest, ShardView, StartRequest, Started, joining::AddRequest, view::Listing,
+    PlanRequest, ShardView, StartRequest, Started, topology::joining::AddRequest, view::Listing,
 };
 use shardline_rebalancer::plan::RebalancePlan;
 

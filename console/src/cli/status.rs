@@ -9,7 +9,7 @@ use shardline_base::{Shutdown, chain};
 use shardline_local::directory::Folder;
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, NodeRole};
 use shardline_model::catalog::{Catalog, ServerAddress};
-use shardline_operations::upgrade::ClusterVersionView;
+use shardline_operations::control::upgrade::ClusterVersionView;
 use std::time::{Duration, Instant};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 

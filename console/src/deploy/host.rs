@@ -15,7 +15,7 @@ use shardline_local::{
 };
 use shardline_meta_client::{ClientConfig, ClusterStatus, MetaClient, TlsFiles};
 use shardline_model::{change::Change, version::ClusterVersion};
-use shardline_operations::upgrade;
+use shardline_operations::control::upgrade;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

@@ -156,13 +156,13 @@ impl Cluster {
         set_up_groups(&meta, &account).await?;
         let operations = self.start_proxy(running, &state, &account, meta, data).await?;
         // This process is the whole cluster, unless an older `shardline proxy` has joined it.
-        if let Err(error) = operations.finalize_upgrade().await {
+        if let Err(error) = operations.control.finalize_upgrade().await {
             tracing::warn!(%error, "the upgrade is not finalized; run `shardline cluster finalize`");
         }
         operations.set_local(local);
         if self.past.is_some() {
             // What was under way at that moment is seen as half of it until it is decided.
-            settled(&operations.own_login()?, SETTLED_MAX).await?;
+            settled(&operations.recovery.own_login()?, SETTLED_MAX).await?;
         }
         let admin = running.admin.insert(Parts::new("admin"));
         let wanted = nodes::Admin {

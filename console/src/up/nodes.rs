@@ -252,9 +252,9 @@ pub async fn start_proxy(
     }
     let [journal, alarms, backups, archive] = [(); 4].map(|()| operations.clone());
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
-    parts.keep_running("alarms", move |stop| alarms.clone().watch_alarms(stop));
+    parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
     parts.keep_running("backups", move |stop| backups.clone().keep_schedules(stop));
-    parts.keep_running("archive", move |stop| archive.clone().keep_archive(stop));
+    parts.keep_running("archive", move |stop| archive.clone().recovery.keep_archive(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));

@@ -77,12 +77,51 @@ pub enum TelemetryError {
     Metrics(#[source] BuildError),
 }
 
+/// Log targets are module paths. These are the paths of earlier releases, and where their code is.
+const MOVED_TARGETS: [(&str, &str); 17] = [
+    ("shardline_proxy::distributed", "shardline_txn_driver"),
+    ("shardline_proxy::backend", "shardline_backend"),
+    ("shardline_proxy::schema_change", "shardline_proxy::cluster::schema_change"),
+    ("shardline_proxy::holds", "shardline_proxy::cluster::holds"),
+    ("shardline_proxy::session::repeat", "shardline_proxy::session::pipeline::retry"),
+    ("shardline_proxy::session::ddl", "shardline_proxy::session::statements::ddl"),
+    ("shardline_proxy::session::commit", "shardline_proxy::execute::transaction::commit"),
+    ("shardline_proxy::session::branches", "shardline_proxy::execute::transaction::branches"),
+    ("shardline_console::local", "shardline_local"),
+    ("shardline_console::config", "shardline_config"),
+    ("shardline_console::backup", "shardline_backup::logical"),
+    ("shardline_console::archive", "shardline_backup::archive"),
+    ("shardline_console::supervisor", "shardline_failover"),
+    ("shardline_console::alarms", "shardline_monitor::alarms"),
+    ("shardline_console::inspection", "shardline_monitor::inspection"),
+    ("shardline_console::operations", "shardline_operations"),
+    ("shardline_console::api", "shardline_api"),
+];
+
+/// Extends a filter so that a directive for an earlier target, or for a module that contained it,
+/// still selects the same code. The filter's own directives come last, and win.
+fn with_moved_targets(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        let (target, level) = directive.split_at(directive.find('=').unwrap_or(directive.len()));
+        for (old, new) in MOVED_TARGETS {
+            if let Some(inner) = target.strip_prefix(old) {
+                directives.push(format!("{new}{inner}{level}"));
+            } else if old.starts_with(&format!("{target}::")) {
+                directives.push(format!("{new}{level}"));
+            }
+        }
+    }
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
 impl TelemetryConfig {
     /// Installs the process's log subscriber and metrics recorder: once a process, before
     /// the first metric handle is taken.
     pub fn build(self) -> Result<Telemetry, TelemetryError> {
         use tracing_subscriber::util::SubscriberInitExt;
-        let filter = EnvFilter::from_str(&self.filter)
+        let filter = EnvFilter::from_str(&with_moved_targets(&self.filter))
             .map_err(|source| TelemetryError::Filter { filter: self.filter.clone(), source })?;
         let lines = tracing_subscriber::fmt()
             .with_env_filter(filter)
@@ -141,5 +180,16 @@ mod tests {
     fn log_formats_are_named() {
         assert_eq!("json".parse(), Ok(LogFormat::Json));
         assert!("xml".parse::<LogFormat>().unwrap_err().contains("use text or json"));
+    }
+
+    #[test]
+    fn filters_of_earlier_releases_select_the_same_code() {
+        let filter = "info,shardline_proxy::distributed::janitor=debug";
+        assert_eq!(
+            with_moved_targets(filter),
+            format!("shardline_txn_driver::janitor=debug,{filter}")
+        );
+        assert!(with_moved_targets("shardline_console=warn").contains("shardline_failover=warn,"));
+        assert_eq!(with_moved_targets("info"), "info");
     }
 }

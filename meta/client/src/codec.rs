@@ -95,3 +95,6 @@ pub fn decode<T: DeserializeOwned>(version: ClusterVersion, bytes: &[u8]) -> Res
         (_, rest) => Err(CodecError::Trailing { bytes: rest.len() }),
     }
 }
+
+#[cfg(test)]
+mod tests;

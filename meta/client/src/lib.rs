@@ -20,14 +20,9 @@ pub mod tls;
 pub mod transport;
 mod watcher;
 
-#[cfg(test)]
-mod codec_tests;
 pub mod difference;
-#[cfg(test)]
-mod frame_tests;
+pub mod job;
 pub mod panic;
-#[cfg(test)]
-mod replica_tests;
 
 pub use client::MetaClient;
 pub use config::{ClientConfig, ClientTiming};

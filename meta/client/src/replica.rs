@@ -101,3 +101,6 @@ impl Replica {
         Step::Advanced(catalog)
     }
 }
+
+#[cfg(test)]
+mod tests;

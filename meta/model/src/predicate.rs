@@ -17,7 +17,6 @@ use crate::{
     temporal, uuid,
 };
 use data_encoding::HEXUPPER;
-use std::fmt::Write as _;
 
 /// An SQL condition that is true exactly for the rows of `shard`; `columns` and `types` are
 /// the table's key columns. In parentheses, so that it can stand beside AND.

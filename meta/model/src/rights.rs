@@ -364,10 +364,10 @@ mod tests {
         rights.grant(&grant(Privileges::SELECT, Scope::Database("bank".into())));
         rights.grant(&grant(Privileges::INSERT, table("transfer")));
         let both = Privileges::SELECT.union(Privileges::INSERT);
-        assert!(rights.on("bank", Some("transfer")).has(both));
-        assert!(!rights.on("bank", Some("account")).has(both));
-        assert!(rights.on("bank", None).has(Privileges::SELECT));
-        assert!(rights.on("other", None).is_none());
+        assert!(rights.on("bank", Some("transfer")).contains(both));
+        assert!(!rights.on("bank", Some("account")).contains(both));
+        assert!(rights.on("bank", None).contains(Privileges::SELECT));
+        assert!(rights.on("other", None).is_empty());
         assert!(rights.reaches("bank") && !rights.reaches("other"));
         rights.grant(&grant(Privileges::PROCESS, Scope::Everywhere));
         assert!(!rights.reaches("other"), "it is no right in databases");

@@ -17,8 +17,6 @@ mod patience;
 mod pool;
 mod pool_set;
 mod pool_state;
-#[cfg(test)]
-mod pool_state_test;
 mod readers;
 mod reserve;
 mod result;

@@ -316,3 +316,6 @@ impl<C> PoolState<C> {
         Some(list.remove(0))
     }
 }
+
+#[cfg(test)]
+mod tests;

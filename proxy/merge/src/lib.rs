@@ -14,8 +14,6 @@ mod group;
 mod key;
 mod layout;
 mod merger;
-#[cfg(test)]
-mod merger_test;
 mod ordered;
 mod row;
 #[cfg(test)]

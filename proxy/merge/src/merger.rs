@@ -317,3 +317,6 @@ impl Collect {
             .collect())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -76,3 +76,27 @@ impl SelfChecks {
         self.counted[usize::from(!same)].increment(1);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_numbers_up_to_one() {
+        assert_eq!(Share::parse("0.01"), Some(Share(10_000)));
+        assert_eq!(Share::parse("'1'"), Some(Share(WHOLE)));
+        assert_eq!(Share::parse("DEFAULT"), Some(Share(0)));
+        assert_eq!(Share(10_000).to_string(), "0.01");
+        for text in ["1.1", "-0.1", "often", "NaN", ""] {
+            assert_eq!(Share::parse(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn of_a_hundredth_one_in_a_hundred_is_due() {
+        let checks = SelfChecks::default();
+        let due = (0..1_000).filter(|_| checks.is_due(Share(10_000))).count();
+        assert_eq!(due, 10);
+        assert!(checks.is_due(Share(WHOLE)) && !checks.is_due(Share(0)));
+    }
+}

@@ -67,9 +67,9 @@ impl JobRun {
     }
 
     /// Until the job is over, has failed, or is somebody else's.
-    pub(super) async fn run(mut self) -> JobId {
+    pub(super) async fn run(mut self) {
         if point("job.adopted").await.is_err() {
-            return self.id;
+            return;
         }
         while let Some(job) = self.mine() {
             if job.state.phase == JobPhase::Failed {
@@ -88,7 +88,6 @@ impl JobRun {
         for id in self.moves.keys() {
             self.driver.status.lock().remove(id);
         }
-        self.id
     }
 
     /// The job, while it is this process's and its lease lasts.

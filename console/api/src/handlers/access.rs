@@ -169,7 +169,7 @@ fn role(name: &str) -> Result<Role, OperationError> {
 }
 
 async fn users(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let all = call.operations().access().users.values().map(|user| view(user)).collect();
+    let all = call.operations().access.access().users.values().map(|user| view(user)).collect();
     Reply::of(&Listing::<UserView>::of("UserList", all))
 }
 
@@ -194,7 +194,7 @@ async fn add_user(call: Arc<Call>) -> Result<Reply, OperationError> {
     call.note_target(&request.name);
     check_name(&request.name)?;
     let role = role(&request.role)?;
-    if call.operations().access().users.contains_key(&request.name) {
+    if call.operations().access.access().users.contains_key(&request.name) {
         let message = format!("user {} exists", request.name);
         return Err(OperationError::precondition("exists", message));
     }
@@ -207,13 +207,13 @@ async fn add_user(call: Arc<Call>) -> Result<Reply, OperationError> {
         since: Epoch(0),
     };
     let shown = view(&user);
-    call.operations().put_user(user).await?;
+    call.operations().access.put_user(user).await?;
     Reply::of(&shown)
 }
 
 fn found(call: &Call) -> Result<Arc<ConsoleUser>, OperationError> {
     let name = call.part("name")?;
-    let user = call.operations().access().users.get(name).cloned();
+    let user = call.operations().access.access().users.get(name).cloned();
     let user = user.ok_or_else(|| OperationError::not_found("user", name))?;
     call.note_before(&view(&user));
     Ok(user)
@@ -230,14 +230,14 @@ async fn update_user(call: Arc<Call>) -> Result<Reply, OperationError> {
     }
     user.disabled = request.disabled.unwrap_or(user.disabled);
     let shown = view(&user);
-    call.operations().put_user(user).await?;
+    call.operations().access.put_user(user).await?;
     Reply::of(&shown)
 }
 
 async fn remove_user(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let user = found(&call)?;
-    call.operations().drop_user(&user.name).await?;
+    call.operations().access.drop_user(&user.name).await?;
     Reply::of(&Empty {})
 }
 
@@ -265,7 +265,7 @@ fn shown(token: &ApiToken, secret: Option<String>) -> TokenView {
 
 async fn tokens(call: Arc<Call>) -> Result<Reply, OperationError> {
     let everybodys = call.identity.has_any(&[Scope::Access, Scope::Audit]);
-    let access = call.operations().access();
+    let access = call.operations().access.access();
     let mine = |token: &&Arc<ApiToken>| everybodys || token.user == call.identity.user;
     let all = access.tokens.values().filter(mine).map(|token| shown(token, None)).collect();
     Reply::of(&Listing::<TokenView>::of("TokenList", all))
@@ -280,7 +280,7 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
         let message = format!("{} may not make tokens of {user}", call.identity.user);
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
-    let access = call.operations().access();
+    let access = call.operations().access.access();
     let owner = access.users.get(&user).ok_or_else(|| {
         OperationError::not_found("user", &user)
             .hint("a token belongs to a user: name one, or add one with shardline user add")
@@ -311,7 +311,7 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
         created_unix_s: unix_s(),
         expires_unix_s: request.days.map(|days| unix_s() + days * 86_400),
     };
-    call.operations().put_token(token.clone()).await?;
+    call.operations().access.put_token(token.clone()).await?;
     call.note_after(&shown(&token, None));
     Reply::of(&shown(&token, Some(secret)))
 }
@@ -319,11 +319,11 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn revoke_token(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let id = call.part("id")?;
-    let access = call.operations().access();
+    let access = call.operations().access.access();
     let may = |token: &&Arc<ApiToken>| token.user == call.identity.user || call.may(Scope::Access);
     let token = access.tokens.get(id).filter(may);
     let token = token.ok_or_else(|| OperationError::not_found("token", id))?;
     call.note_before(&shown(token, None));
-    call.operations().drop_token(id).await?;
+    call.operations().access.drop_token(id).await?;
     Reply::of(&Empty {})
 }

@@ -12,7 +12,7 @@ use shardline_monitor::alarms::{
     receiver::{Form, Receiver},
 };
 use shardline_operations::{
-    alarms::{AckRequest, RuleView, SilenceRequest},
+    monitoring::alarms::{AckRequest, RuleView, SilenceRequest},
     view::Listing,
 };
 use std::sync::Arc;
@@ -99,39 +99,47 @@ async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
         "all" => true,
         _ => return Err(OperationError::usage("state is open or all")),
     };
-    Reply::of(&Listing::of("AlarmList", call.operations().alarms(over_too, language(&call)?)))
+    Reply::of(&Listing::of(
+        "AlarmList",
+        call.operations().monitoring.alarms(over_too, language(&call)?),
+    ))
 }
 
 async fn ack(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (request, id): (AckRequest, _) = (call.body()?, call.number("id")?);
-    Reply::of(&call.operations().acknowledge_alarm(id, &call.identity.user, request).await?)
+    Reply::of(
+        &call.operations().monitoring.acknowledge_alarm(id, &call.identity.user, request).await?,
+    )
 }
 
 async fn rules(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("AlarmRuleList", call.operations().alarm_rules(language(&call)?)))
+    Reply::of(&Listing::of(
+        "AlarmRuleList",
+        call.operations().monitoring.alarm_rules(language(&call)?),
+    ))
 }
 
 async fn set_rule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: RuleSetting = call.body()?;
-    let rule = call.operations().set_alarm_rule(call.part("name")?, request).await?;
+    let rule = call.operations().monitoring.set_alarm_rule(call.part("name")?, request).await?;
     call.note_after(&rule);
     Reply::of(&rule)
 }
 
 async fn silences(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("SilenceList", call.operations().silences()))
+    Reply::of(&Listing::of("SilenceList", call.operations().monitoring.silences()))
 }
 
 async fn silence(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: SilenceRequest = call.body()?;
-    let silence = call.operations().add_silence(&call.identity.user, request).await?;
+    let silence = call.operations().monitoring.add_silence(&call.identity.user, request).await?;
     call.note_target(&format!("silence {}", silence.id));
     Reply::of(&silence)
 }
 
 async fn end_silence(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    call.operations().end_silence(call.number("id")?).await?;
+    call.operations().monitoring.end_silence(call.number("id")?).await?;
     Reply::of(&Empty {})
 }
 
@@ -158,26 +166,26 @@ fn shown(mut receiver: Receiver) -> Receiver {
 }
 
 async fn told(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let all = call.operations().receivers().into_iter().map(shown).collect();
+    let all = call.operations().monitoring.receivers().into_iter().map(shown).collect();
     Reply::of(&Listing::of("ReceiverList", all))
 }
 
 async fn set_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
     let receiver: Receiver = call.body()?;
     call.note_target(&receiver.name);
-    call.operations().set_receiver(&receiver).await?;
+    call.operations().monitoring.set_receiver(&receiver).await?;
     Reply::of(&shown(receiver))
 }
 
 async fn remove_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    call.operations().remove_receiver(call.part("name")?).await?;
+    call.operations().monitoring.remove_receiver(call.part("name")?).await?;
     Reply::of(&Empty {})
 }
 
 async fn test_receiver(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    call.operations().test_receiver(call.part("name")?).await?;
+    call.operations().monitoring.test_receiver(call.part("name")?).await?;
     Reply::of(&Empty {})
 }
 

@@ -8,7 +8,7 @@ use crate::{
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::access::Scope;
 use shardline_operations::{
-    approvals::{Approval, ApprovalPolicy, ApprovalState},
+    access::approvals::{Approval, ApprovalPolicy, ApprovalState},
     view::Listing,
 };
 use std::sync::Arc;
@@ -55,19 +55,19 @@ pub(super) fn table() -> Vec<Endpoint> {
 }
 
 async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("ApprovalList", call.operations().approvals()))
+    Reply::of(&Listing::of("ApprovalList", call.operations().access.approvals()))
 }
 
 async fn answer(call: &Call, state: ApprovalState) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let id = call.number("id")?;
-    let asked = call.operations().approval(id)?;
+    let asked = call.operations().access.approval(id)?;
     if !call.api.may(&call.identity, &asked.operation) {
         let message = format!("{} may not do this, nor approve it", call.identity.user);
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
     call.note_target(&format!("approval {id}"));
-    Reply::of(&call.operations().answer_approval(id, &call.identity.user, state).await?)
+    Reply::of(&call.operations().access.answer_approval(id, &call.identity.user, state).await?)
 }
 
 async fn approve(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -79,10 +79,10 @@ async fn refuse(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn policy(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().approval_policy())
+    Reply::of(&call.operations().access.approval_policy())
 }
 
 async fn set_policy(call: Arc<Call>) -> Result<Reply, OperationError> {
     let policy = call.body()?;
-    Reply::of(&call.operations().set_approval_policy(policy, &call.identity.user).await?)
+    Reply::of(&call.operations().access.set_approval_policy(policy, &call.identity.user).await?)
 }

@@ -131,7 +131,7 @@ async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
     let limit = call.query_number("limit", 100, LINES_MAX)?;
     let before = call.query_number("before", u64::MAX, u64::MAX)?;
     let (user, operation) = (call.query("user"), call.query("operation"));
-    let access = call.operations().access();
+    let access = call.operations().access.access();
     let lines = access.audit.lines.iter().rev().filter(|line| {
         line.seq < before
             && user.is_none_or(|user| line.note.user == user)
@@ -142,7 +142,7 @@ async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let access = call.operations().access();
+    let access = call.operations().access.access();
     let log = &access.audit;
     let verified = log.verify();
     Reply::of(&AuditVerdict {

@@ -8,10 +8,12 @@ use crate::{
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::access::Scope;
 use shardline_operations::{
-    archives::{ArchiveSettings, ArchiveView},
-    backups::{BackupRequest, BackupView, VerifyRequest},
-    restores::{RestorePlan, RestoreRequest, RestoreView},
-    schedules::{Schedule, ScheduleView},
+    recovery::{
+        archives::{ArchiveSettings, ArchiveView},
+        backups::{BackupRequest, BackupView, VerifyRequest},
+        restores::{RestorePlan, RestoreRequest, RestoreView},
+        schedules::{Schedule, ScheduleView},
+    },
     view::Listing,
 };
 use std::sync::Arc;
@@ -121,68 +123,68 @@ pub(super) fn table() -> Vec<Endpoint> {
 }
 
 async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("BackupList", call.operations().backups().await))
+    Reply::of(&Listing::of("BackupList", call.operations().recovery.backups().await))
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().backup(call.part("id")?).await?)
+    Reply::of(&call.operations().recovery.backup(call.part("id")?).await?)
 }
 
 async fn create(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: BackupRequest = call.body()?;
-    let backup = call.operations().create_backup(request).await?;
+    let backup = call.operations().recovery.create_backup(request).await?;
     call.note_target(&format!("backup {}", backup.id));
     Reply::accepted(&backup)
 }
 
 async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: VerifyRequest = call.body()?;
-    Reply::accepted(&call.operations().verify_backup(call.part("id")?, request).await?)
+    Reply::accepted(&call.operations().recovery.verify_backup(call.part("id")?, request).await?)
 }
 
 async fn delete(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    let backup = call.operations().delete_backup(call.part("id")?).await?;
+    let backup = call.operations().recovery.delete_backup(call.part("id")?).await?;
     call.note_before(&backup);
     Reply::of(&backup)
 }
 
 async fn schedules(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("BackupScheduleList", call.operations().schedules().await))
+    Reply::of(&Listing::of("BackupScheduleList", call.operations().recovery.schedules().await))
 }
 
 async fn put_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let schedule: Schedule = call.body()?;
     call.note_target(&format!("backup schedule {}", schedule.name));
-    Reply::of(&call.operations().put_schedule(schedule).await?)
+    Reply::of(&call.operations().recovery.put_schedule(schedule).await?)
 }
 
 async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    let schedule = call.operations().drop_schedule(call.part("name")?).await?;
+    let schedule = call.operations().recovery.drop_schedule(call.part("name")?).await?;
     call.note_before(&schedule);
     Reply::of(&schedule)
 }
 
 async fn archive(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().archive().await?)
+    Reply::of(&call.operations().recovery.archive().await?)
 }
 
 async fn set_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
     let settings: ArchiveSettings = call.body()?;
-    Reply::of(&call.operations().set_archive(settings).await?)
+    Reply::of(&call.operations().recovery.set_archive(settings).await?)
 }
 
 async fn end_archive(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    let archive = call.operations().end_archive().await?;
+    let archive = call.operations().recovery.end_archive().await?;
     call.note_before(&archive);
     Reply::of(&archive)
 }
 
 async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: RestoreRequest = call.body()?;
-    Reply::of(&call.operations().plan_restore(&request).await?)
+    Reply::of(&call.operations().recovery.plan_restore(&request).await?)
 }
 
 async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -191,15 +193,15 @@ async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
         let message = "a configuration has users: that needs the scope access";
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
-    let restore = call.operations().start_restore(request).await?;
+    let restore = call.operations().recovery.start_restore(request).await?;
     call.note_target(&format!("restore {}", restore.id));
     Reply::accepted(&restore)
 }
 
 async fn restores(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("RestoreList", call.operations().restores().await))
+    Reply::of(&Listing::of("RestoreList", call.operations().recovery.restores().await))
 }
 
 async fn restore(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().restore(call.part("id")?).await?)
+    Reply::of(&call.operations().recovery.restore(call.part("id")?).await?)
 }

@@ -8,13 +8,15 @@ use crate::{
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
-    advice::KeyAdvice,
-    capacity::CapacityView,
     cluster::{ClusterView, MetaNodeView, ProxyView, ServerView},
-    heat::HeatView,
-    streams::StreamView,
-    tables::{DatabaseView, TableView},
-    upgrade::ClusterVersionView,
+    control::upgrade::ClusterVersionView,
+    monitoring::capacity::CapacityView,
+    statistics::{
+        advice::KeyAdvice,
+        heat::HeatView,
+        streams::StreamView,
+        tables::{DatabaseView, TableView},
+    },
     view::Listing,
 };
 use shardline_proxy::telemetry::stats::SAMPLED_MINUTES;
@@ -92,7 +94,7 @@ async fn cluster(call: Arc<Call>) -> Result<Reply, OperationError> {
 
 async fn finalize(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    Reply::of(&call.operations().finalize_upgrade().await?)
+    Reply::of(&call.operations().control.finalize_upgrade().await?)
 }
 
 async fn servers(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -104,7 +106,7 @@ async fn proxies(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn streams(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("StreamList", call.operations().streams().await))
+    Reply::of(&Listing::of("StreamList", call.operations().statistics.streams().await))
 }
 
 async fn nodes(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -112,28 +114,30 @@ async fn nodes(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn databases(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("DatabaseList", call.operations().databases()))
+    Reply::of(&Listing::of("DatabaseList", call.operations().statistics.databases()))
 }
 
 async fn tables(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let tables = call.operations().tables(call.part("db")?).await?;
+    let tables = call.operations().statistics.tables(call.part("db")?).await?;
     Reply::of(&Listing::of("TableList", tables))
 }
 
 async fn one(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().table(call.part("db")?, call.part("table")?).await?)
+    Reply::of(&call.operations().statistics.table(call.part("db")?, call.part("table")?).await?)
 }
 
 async fn heat(call: Arc<Call>) -> Result<Reply, OperationError> {
     let minutes = call.query_number("minutes", 60, SAMPLED_MINUTES as u64)?;
     let (database, table) = (call.part("db")?, call.part("table")?);
-    Reply::of(&call.operations().heat(database, table, minutes).await?)
+    Reply::of(&call.operations().statistics.heat(database, table, minutes).await?)
 }
 
 async fn keys(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().key_advice(call.part("db")?, call.part("table")?).await?)
+    Reply::of(
+        &call.operations().statistics.key_advice(call.part("db")?, call.part("table")?).await?,
+    )
 }
 
 async fn capacity(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("CapacityList", call.operations().capacity().await))
+    Reply::of(&Listing::of("CapacityList", call.operations().monitoring.capacity().await))
 }

@@ -10,8 +10,10 @@ use shardline_admin::error::OperationError;
 use shardline_config::ClusterFile;
 use shardline_model::access::Scope;
 use shardline_operations::{
-    configuration::{
-        ApplyRequest, ApplyView, ConfigPlan, ConfigRequest, ConfigVersion, ConfigView,
+    configuring::{
+        apply::{ApplyRequest, ApplyView},
+        file::{ConfigPlan, ConfigRequest, ConfigView},
+        versions::ConfigVersion,
     },
     view::Listing,
 };
@@ -63,17 +65,17 @@ pub fn schema_of_file() -> Schema {
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().config()?)
+    Reply::of(&call.operations().configuring.config()?)
 }
 
 async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ConfigRequest = call.body()?;
-    Reply::of(&call.operations().plan_config(&request).await?)
+    Reply::of(&call.operations().configuring.plan_config(&request).await?)
 }
 
 async fn apply(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ApplyRequest = call.body()?;
-    let made = call.operations().apply_config(&request, &call.identity.user).await?;
+    let made = call.operations().configuring.apply_config(&request, &call.identity.user).await?;
     if let Some(version) = made.version {
         call.note_target(&format!("version {version}"));
     }
@@ -85,9 +87,9 @@ async fn schema(_: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn history(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("ConfigVersionList", call.operations().config_versions()))
+    Reply::of(&Listing::of("ConfigVersionList", call.operations().configuring.config_versions()))
 }
 
 async fn version(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().config_version(call.number("id")?)?)
+    Reply::of(&call.operations().configuring.config_version(call.number("id")?)?)
 }

@@ -13,7 +13,10 @@ use serde::Serialize;
 use shardline_admin::error::OperationError;
 use shardline_base::unix_s;
 use shardline_model::access::Scope;
-use shardline_operations::{Operations, cluster::PointView, live::Sight};
+use shardline_operations::{
+    Operations,
+    statistics::live::{PointView, Sight},
+};
 use std::{
     collections::{BTreeMap, VecDeque},
     convert::Infallible,
@@ -62,7 +65,7 @@ async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
         OperationError::unavailable("busy", "too many watch events at the same time")
     })?;
     let operations = call.operations();
-    operations.inside()?;
+    operations.statistics.inside()?;
     let watch = Watch {
         operations,
         sight: call.sight(),
@@ -109,7 +112,7 @@ impl Watch {
 
     async fn look(&mut self) {
         let operations = self.operations.clone();
-        if let Ok(live) = operations.live_statements().await {
+        if let Ok(live) = operations.statistics.live_statements().await {
             let newest = live.points.last().map_or(0, |point| point.unix_s);
             // Whoever comes has the points before.
             let after = if self.point_unix_s == 0 { newest - 1 } else { self.point_unix_s };
@@ -119,7 +122,7 @@ impl Watch {
             self.point_unix_s = newest.max(after);
             let since = self.slow_since_ms;
             for one in live.slow.iter().filter(|one| one.unix_ms >= since) {
-                let view = operations.slow_view(one, self.sight);
+                let view = operations.statistics.slow_view(one, self.sight);
                 let sent = self.slow.entry(view.proxy).or_default();
                 if *sent < view.number {
                     *sent = view.number;
@@ -127,7 +130,7 @@ impl Watch {
                 }
             }
         }
-        let jobs = operations.jobs().await;
+        let jobs = operations.rebalancing.jobs().await;
         let text = serde_json::to_string(&jobs).unwrap_or_default();
         if text != self.jobs {
             self.jobs = text;

@@ -13,8 +13,10 @@ use shardline_monitor::inspection::{
     report::Difference,
 };
 use shardline_operations::{
-    inspection_schedule::{InspectionSchedule, InspectionScheduleView},
-    inspections::{InspectRequest, ReportDocument, ReportLine},
+    monitoring::{
+        inspection_schedule::{InspectionSchedule, InspectionScheduleView},
+        inspections::{InspectRequest, ReportDocument, ReportLine},
+    },
     view::Listing,
 };
 use std::sync::Arc;
@@ -95,25 +97,26 @@ pub(super) fn language(call: &Call) -> Result<Language, OperationError> {
 
 async fn run(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (request, language): (InspectRequest, _) = (call.body()?, language(&call)?);
-    let report = call.operations().inspect(&request).await?;
+    let report = call.operations().monitoring.inspect(&request).await?;
     call.note_target(&format!("inspection {}", report.id));
     Reply::of(&report.told(language))
 }
 
 async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("InspectionList", call.operations().report_lines()))
+    Reply::of(&Listing::of("InspectionList", call.operations().monitoring.report_lines()))
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().report(call.part("id")?)?.told(language(&call)?))
+    Reply::of(&call.operations().monitoring.report(call.part("id")?)?.told(language(&call)?))
 }
 
 async fn document(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().report_document(call.part("id")?, language(&call)?)?)
+    Reply::of(&call.operations().monitoring.report_document(call.part("id")?, language(&call)?)?)
 }
 
 async fn compare(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let compared = call.operations().compare_reports(call.query("from"), call.query("to"))?;
+    let compared =
+        call.operations().monitoring.compare_reports(call.query("from"), call.query("to"))?;
     Reply::of(&compared.told(language(&call)?))
 }
 
@@ -122,14 +125,14 @@ async fn all_checks(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().inspection_schedule())
+    Reply::of(&call.operations().monitoring.inspection_schedule())
 }
 
 async fn set_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().set_inspection_schedule(call.body()?).await?)
+    Reply::of(&call.operations().monitoring.set_inspection_schedule(call.body()?).await?)
 }
 
 async fn remove_schedule(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    Reply::of(&call.operations().remove_inspection_schedule().await?)
+    Reply::of(&call.operations().monitoring.remove_inspection_schedule().await?)
 }

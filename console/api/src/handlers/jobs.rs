@@ -107,12 +107,12 @@ fn verbs() -> [Endpoint; 6] {
 
 async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: PlanRequest = call.body()?;
-    Reply::of(&call.operations().plan(&request).await?)
+    Reply::of(&call.operations().rebalancing.plan(&request).await?)
 }
 
 async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: StartRequest = call.body()?;
-    let started: Started = call.operations().start(request).await?;
+    let started: Started = call.operations().rebalancing.start(request).await?;
     if let Some(job) = &started.job {
         call.note_target(&format!("job {}", job.id));
         call.note_after(&job.summary);
@@ -121,27 +121,27 @@ async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("JobList", call.operations().jobs().await))
+    Reply::of(&Listing::of("JobList", call.operations().rebalancing.jobs().await))
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().job(call.number("id")?).await?)
+    Reply::of(&call.operations().rebalancing.job(call.number("id")?).await?)
 }
 
 async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let events = call.operations().job_events(call.number("id")?)?;
+    let events = call.operations().rebalancing.job_events(call.number("id")?)?;
     Reply::of(&Listing::of("EventList", events))
 }
 
 async fn throttle(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (id, request): (_, ThrottleRequest) = (call.number("id")?, call.body()?);
     noted_before(&call, id).await?;
-    changed(&call, &call.operations().throttle(id, &request).await?)
+    changed(&call, &call.operations().rebalancing.throttle(id, &request).await?)
 }
 
 async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
-    changed(&call, &call.operations().verify(call.number("id")?).await?)
+    changed(&call, &call.operations().rebalancing.verify(call.number("id")?).await?)
 }
 
 /// The verb is in the operation's name: `pauseJob`.
@@ -151,7 +151,7 @@ async fn steer(call: Arc<Call>) -> Result<Reply, OperationError> {
     let verb = call.operation.strip_suffix("Job").unwrap_or_default();
     let verb = JobVerb::of(verb).ok_or_else(|| OperationError::not_found("verb of jobs", verb))?;
     noted_before(&call, id).await?;
-    changed(&call, &call.operations().job_verb(id, verb).await?)
+    changed(&call, &call.operations().rebalancing.job_verb(id, verb).await?)
 }
 
 /// A job as it is noted: how far it is, what is wanted of it, how fast it may be.
@@ -164,7 +164,7 @@ fn state(job: &JobView) -> Value {
 }
 
 async fn noted_before(call: &Call, id: u64) -> Result<(), OperationError> {
-    call.note_before(&state(&call.operations().job(id).await?));
+    call.note_before(&state(&call.operations().rebalancing.job(id).await?));
     Ok(())
 }
 

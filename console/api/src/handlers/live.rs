@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use shardline_operations::{
-    live::{
+    statistics::live::{
         DigestListing, DigestOrder, DigestView, PlanView, SeriesView, SessionRow, SlowView,
         TransactionRow,
     },
@@ -110,28 +110,28 @@ pub(super) fn table() -> Vec<Endpoint> {
 }
 
 async fn sessions(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().session_rows(call.may(Scope::Statements)).await?)
+    Reply::of(&call.operations().statistics.session_rows(call.may(Scope::Statements)).await?)
 }
 
 async fn kill(call: Arc<Call>) -> Result<Reply, OperationError> {
     let (id, request): (_, KillRequest) = (call.number("id")?, call.body()?);
-    call.operations().kill_session(id, request.query_only).await?;
+    call.operations().statistics.kill_session(id, request.query_only).await?;
     Reply::of(&Killed { id })
 }
 
 async fn transactions(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("TransactionList", call.operations().transaction_rows()?))
+    Reply::of(&Listing::of("TransactionList", call.operations().statistics.transaction_rows()?))
 }
 
 async fn explain(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: ExplainRequest = call.body()?;
     let ExplainRequest { database, sql, servers } = request;
-    Reply::of(&call.operations().explain(database.as_deref(), &sql, servers).await?)
+    Reply::of(&call.operations().statistics.explain(database.as_deref(), &sql, servers).await?)
 }
 
 async fn series(call: Arc<Call>) -> Result<Reply, OperationError> {
     let minutes = call.query_number("minutes", 60, 7 * 24 * 60)?;
-    Reply::of(&call.operations().series(Duration::from_secs(minutes * 60)).await?)
+    Reply::of(&call.operations().statistics.series(Duration::from_secs(minutes * 60)).await?)
 }
 
 async fn digests(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -140,14 +140,18 @@ async fn digests(call: Arc<Call>) -> Result<Reply, OperationError> {
         .ok_or_else(|| OperationError::usage("order is time, calls, errors or p99"))?;
     let limit = call.query_number("limit", 50, 10_000)? as usize;
     let texts = call.may(Scope::Statements);
-    Reply::of(&call.operations().digests(order, limit, call.query("database"), texts).await?)
+    Reply::of(
+        &call.operations().statistics.digests(order, limit, call.query("database"), texts).await?,
+    )
 }
 
 async fn digest(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().digest(call.part("id")?, call.may(Scope::Statements)).await?)
+    Reply::of(
+        &call.operations().statistics.digest(call.part("id")?, call.may(Scope::Statements)).await?,
+    )
 }
 
 async fn slow(call: Arc<Call>) -> Result<Reply, OperationError> {
     let limit = call.query_number("limit", 100, 1_000)? as usize;
-    Reply::of(&call.operations().slow(limit, call.sight()).await?)
+    Reply::of(&call.operations().statistics.slow(limit, call.sight()).await?)
 }

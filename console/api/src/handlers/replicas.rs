@@ -9,7 +9,7 @@ use shardline_failover::Switched;
 use shardline_model::access::Scope;
 use shardline_operations::{
     ShardView,
-    replicas::{
+    topology::replicas::{
         AddReplicaRequest, FailoverRequest, NoteView, RemoveReplicaRequest, SwitchoverRequest,
     },
     view::Listing,
@@ -66,38 +66,38 @@ pub(super) fn table() -> Vec<Endpoint> {
 
 async fn noted_before(call: &Call) -> Result<String, OperationError> {
     let name = call.part("name")?;
-    call.note_before(&call.operations().shard(name).await?);
+    call.note_before(&call.operations().topology.shard(name).await?);
     Ok(name.to_owned())
 }
 
 async fn switch_over(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: SwitchoverRequest = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::of(&call.operations().switch_over(&name, &request).await?)
+    Reply::of(&call.operations().topology.switch_over(&name, &request).await?)
 }
 
 async fn add(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: AddReplicaRequest = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::of(&call.operations().add_replica(&name, &request).await?)
+    Reply::of(&call.operations().topology.add_replica(&name, &request).await?)
 }
 
 async fn remove(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: RemoveReplicaRequest = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::of(&call.operations().remove_replica(&name, &request).await?)
+    Reply::of(&call.operations().topology.remove_replica(&name, &request).await?)
 }
 
 async fn journal(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("NoteList", call.operations().supervisor_notes(None)))
+    Reply::of(&Listing::of("NoteList", call.operations().topology.supervisor_notes(None)))
 }
 
 async fn failover(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().failover())
+    Reply::of(&call.operations().topology.failover())
 }
 
 async fn set_failover(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: FailoverRequest = call.body()?;
-    call.note_before(&call.operations().failover());
-    Reply::of(&call.operations().set_failover(&request).await?)
+    call.note_before(&call.operations().topology.failover());
+    Reply::of(&call.operations().topology.set_failover(&request).await?)
 }

@@ -114,7 +114,7 @@ async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
             used.then(|| (Identity::new(LOCAL_USER, Role::Admin, Via::Link), None))
         }
         (Via::Link | Via::Password | Via::Token | Via::Local, _) => {
-            let found = call.operations().access().users.get(user).cloned();
+            let found = call.operations().access.access().users.get(user).cloned();
             let found = found.filter(|user| !user.disabled);
             let hash = found.as_ref().map(|user| user.password_hash.clone());
             let right = call.api.passwords.verify(request.password.unwrap_or_default(), hash);
@@ -178,7 +178,7 @@ async fn note(call: &Call, user: &str, via: Via, phase: AuditPhase) -> Result<()
         after: None,
         detail: String::new(),
     };
-    call.operations().note(note).await
+    call.operations().access.note(note).await
 }
 
 async fn session(call: Arc<Call>) -> Result<Reply, OperationError> {
@@ -200,7 +200,7 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: PasswordRequest = call.body()?;
     let (name, now) = (call.identity.user.clone(), Instant::now());
     call.note_target(&name);
-    let user = call.operations().access().users.get(&name).cloned();
+    let user = call.operations().access.access().users.get(&name).cloned();
     let user = user.ok_or_else(|| {
         OperationError::precondition("no_password", format!("{name} has no password"))
             .hint("only users of the catalog have one: shardline user add")
@@ -220,7 +220,7 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     }
     let password_hash = call.api.passwords.hash(request.new).await?;
     let changed = ConsoleUser { password_hash, ..(*user).clone() };
-    let since = call.operations().put_user(changed).await?;
+    let since = call.operations().access.put_user(changed).await?;
     if let Some(key) = &call.session_key {
         call.api.logins.lock().renew(key, since);
     }

@@ -7,7 +7,9 @@ use crate::{
 };
 use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
-use shardline_operations::{ShardView, StartRequest, Started, joining::AddRequest, view::Listing};
+use shardline_operations::{
+    ShardView, StartRequest, Started, topology::joining::AddRequest, view::Listing,
+};
 use std::sync::Arc;
 
 const READ: Rule = Rule::Any(&[Scope::Read]);
@@ -55,39 +57,39 @@ pub(super) fn table() -> Vec<Endpoint> {
 }
 
 async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&Listing::of("ShardList", call.operations().shards().await))
+    Reply::of(&Listing::of("ShardList", call.operations().topology.shards().await))
 }
 
 async fn show(call: Arc<Call>) -> Result<Reply, OperationError> {
-    Reply::of(&call.operations().shard(call.part("name")?).await?)
+    Reply::of(&call.operations().topology.shard(call.part("name")?).await?)
 }
 
 async fn add(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: AddRequest = call.body()?;
     call.note_target(&request.name);
-    Reply::of(&call.operations().add_shard(&request).await?)
+    Reply::of(&call.operations().topology.add_shard(&request).await?)
 }
 
 async fn noted_before(call: &Call) -> Result<String, OperationError> {
     let name = call.part("name")?;
-    call.note_before(&call.operations().shard(name).await?);
+    call.note_before(&call.operations().topology.shard(name).await?);
     Ok(name.to_owned())
 }
 
 async fn drain(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: StartRequest = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::accepted(&call.operations().drain_shard(&name, request).await?)
+    Reply::accepted(&call.operations().topology.drain_shard(&name, request).await?)
 }
 
 async fn undrain(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::of(&call.operations().undrain_shard(&name).await?)
+    Reply::of(&call.operations().topology.undrain_shard(&name).await?)
 }
 
 async fn remove(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let name = noted_before(&call).await?;
-    Reply::of(&call.operations().remove_shard(&name).await?)
+    Reply::of(&call.operations().topology.remove_shard(&name).await?)
 }

@@ -232,11 +232,17 @@ mod tests {
     #[test]
     fn a_dump_says_where_the_log_was() {
         let line = "-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;\n";
-        assert_eq!(log_place(line), Some(("binlog.000001".to_owned(), 16553)));
+        assert_eq!(
+            log_place(line),
+            Some(Position { file: "binlog.000001".to_owned(), offset: 16553 })
+        );
         assert_eq!(log_place("-- CHANGE MASTER TO MASTER_USE_GTID=slave_pos;\n"), None);
         let line = "[00] 2026-12-23 05:37:33 MySQL binlog position: filename 'binlog.000001', position '920', GTID \
                     of the last change '0-7-4'";
-        assert_eq!(copied_place(line), Some(("binlog.000001".to_owned(), 920)));
+        assert_eq!(
+            copied_place(line),
+            Some(Position { file: "binlog.000001".to_owned(), offset: 920 })
+        );
         let one = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
         let dump =
             format!("--\nSET @@GLOBAL.GTID_PURGED=/*!80000 '+'*/ '{one}:1-5,\n{one}:7';\nUSE a;\n");

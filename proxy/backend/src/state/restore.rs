@@ -187,3 +187,6 @@ impl std::fmt::Display for Quoted<'_> {
         f.write_char('`')
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -14,7 +14,7 @@ use crate::{
 };
 use shardline_backend::TextResult;
 use shardline_base::{Backoff, BackoffConfig};
-use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind};
+use shardline_meta_client::{IncarnationState, ProposeError, RejectionKind, job::JobControl};
 use shardline_model::{
     catalog::Catalog,
     change::{Applied, Change},
@@ -25,10 +25,7 @@ use shardline_model::{
 use shardline_txn_driver::fault::point;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -47,7 +44,7 @@ pub(super) struct Drive {
     id: MoveId,
     me: Incarnation,
     /// Until when its session waits for transactions, and whether it has gone; None when it was taken over.
-    asker: Option<(Instant, Arc<AtomicBool>)>,
+    asker: Option<(Instant, Arc<JobControl>)>,
     attempts: Backoff,
     /// Shards that have certainly gone this way.
     done: BTreeMap<ShardId, Way>,
@@ -78,7 +75,7 @@ impl Drive {
     pub(super) fn new(
         shared: Arc<Shared>,
         (id, me): (MoveId, Incarnation),
-        asker: Option<(Instant, Arc<AtomicBool>)>,
+        asker: Option<(Instant, Arc<JobControl>)>,
     ) -> Self {
         Self {
             shared,
@@ -331,7 +328,7 @@ impl Drive {
         let catalog = self.shared.meta.catalog();
         let cancelled =
             catalog.jobs.get(&change.job).is_some_and(|job| job.state.wish == Wish::Cancel);
-        let gone = self.asker.as_ref().is_some_and(|(_, gone)| gone.load(Ordering::Relaxed));
+        let gone = self.asker.as_ref().is_some_and(|(_, control)| control.is_cancelled());
         (gone || cancelled).then(SqlError::interrupted)
     }
 

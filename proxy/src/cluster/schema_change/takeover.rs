@@ -4,60 +4,53 @@
 use super::{drive::Drive, spawn};
 use crate::cluster::context::Shared;
 use shardline_base::Shutdown;
-use shardline_meta_client::{ClusterStatus, IncarnationState};
-use shardline_model::{change::Change, id::Incarnation, schema::SchemaChange};
-use std::{sync::Arc, time::Duration};
+use shardline_meta_client::job::{
+    JobSet, Resumable, RunningJob, Takeover, Unfinished, resume_orphans,
+};
+use shardline_model::{
+    catalog::Catalog,
+    change::Change,
+    id::{Incarnation, MoveId},
+};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Between two looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(500);
-
-/// Runs until told to stop.
+/// Runs until `stop`.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
-    while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
-        let lease = shared.lease.load_full();
-        let Some(me) = lease.filter(|one| one.valid()).map(|one| one.incarnation()) else {
-            continue;
-        };
-        let catalog = shared.meta.catalog();
-        let is_here =
-            |one: &&Arc<SchemaChange>| shared.schema_changes.here.lock().contains(&one.id);
-        let others = catalog.schema_changes.values().filter(|one| !is_here(one));
-        let others: Vec<_> = others.cloned().collect();
-        drop(catalog);
-        if others.is_empty() {
-            continue;
-        }
-        let Ok(status) = shared.meta.cluster_status().await else { continue };
-        if !status.confirmed {
-            continue;
-        }
-        for change in others {
-            let mine = change.owner == me && shared.schema_changes.is_abandoned(change.id);
-            if mine || is_gone(&status, change.owner) {
-                take_over(&shared, &change, me).await;
-            }
-        }
-    }
+    let meta = shared.meta.clone();
+    resume_orphans(Arc::new(SchemaJobs(shared)), meta, stop).await;
 }
 
-/// Whether nothing of a proxy's life can reach a shard any more.
-fn is_gone(status: &ClusterStatus, owner: Incarnation) -> bool {
-    let found = status.incarnations.iter().find(|one| one.incarnation == owner);
-    match found.map(|one| one.state) {
-        Some(IncarnationState::Live(_) | IncarnationState::Ended) => false,
-        Some(IncarnationState::Fenced { .. }) | None => true,
-    }
-}
+struct SchemaJobs(Arc<Shared>);
 
-async fn take_over(shared: &Arc<Shared>, change: &SchemaChange, me: Incarnation) {
-    let (id, from, stage) = (change.id, change.since, change.stage.clone());
-    let adopt = Change::SetSchemaChange { id, from, owner: me, stage, error: None };
-    if shared.meta.propose(adopt).await.is_err() {
-        // Somebody else was faster.
-        return;
+impl Resumable for SchemaJobs {
+    type Id = MoveId;
+    const TAKEOVER: Takeover = Takeover::AfterFencing;
+
+    fn incarnation(&self) -> Option<Incarnation> {
+        self.0.lease.load_full().filter(|lease| lease.valid()).map(|lease| lease.incarnation())
     }
-    tracing::info!(schema_change = %id, "a schema change is driven here from now on");
-    let (told, _) = oneshot::channel();
-    spawn(shared, id, Drive::new(shared.clone(), (id, me), None), told);
+
+    fn running(&self) -> &JobSet<MoveId> {
+        &self.0.schema_changes.running
+    }
+
+    fn unfinished(&self, catalog: &Catalog, me: Incarnation) -> Vec<Unfinished<MoveId>> {
+        let changes = catalog.schema_changes.values().map(|change| {
+            let (id, from, stage) = (change.id, change.since, change.stage.clone());
+            let claim = Change::SetSchemaChange { id, from, owner: me, stage, error: None };
+            Unfinished { id, owner: Some(change.owner), claim: Some(claim) }
+        });
+        changes.collect()
+    }
+
+    /// A change of this proxy is no orphan while a session may be about to begin it.
+    fn admits(&self, job: &Unfinished<MoveId>, me: Incarnation) -> bool {
+        job.owner != Some(me) || Arc::strong_count(&self.0.schema_changes.proposers) == 1
+    }
+
+    async fn resume(self: Arc<Self>, job: RunningJob<MoveId>, me: Incarnation) {
+        let drive = Drive::new(self.0.clone(), (job.id, me), None);
+        spawn(&self.0, job, drive, oneshot::channel().0);
+    }
 }

@@ -1,0 +1,337 @@
+//! Makes the steps of a plan, one after the other. Each is one change of the catalog, or one operation that has its
+//! own way back; right before each the plan is made anew, so that nothing is done that was not looked at.
+
+use super::{
+    Configuring,
+    file::{ConfigRequest, Wanted},
+};
+use crate::{
+    PlanRequest, StartRequest, Started,
+    topology::{joining::AddRequest, replicas::AddReplicaRequest},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shardline_admin::error::{OperationError, Problem};
+use shardline_config::{
+    ShardsSpec, bootstrap as sow,
+    planner::{self, full_name},
+    seed,
+    step::{Kind, Sign, Step},
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    change::Change,
+    rights::Rights,
+    roles::Admission,
+    supervision::FailoverPolicy,
+};
+use shardline_proxy::error::SqlError;
+use std::sync::Arc;
+
+/// What is to be applied.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ApplyRequest {
+    /// What is wanted.
+    pub config: ConfigRequest,
+    /// The steps that were looked at. When others would be made by now, nothing is done.
+    pub seen: Option<Vec<Step>>,
+    /// Steps that move data begin too, as jobs.
+    pub move_data: bool,
+    /// Why, for the history.
+    pub message: String,
+}
+
+/// What was done. An error in place of it means that nothing was.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ApplyView {
+    /// The version of the history; None when there was nothing to do.
+    pub version: Option<u64>,
+    /// Steps that were made.
+    pub done: Vec<Step>,
+    /// The one that failed, after others were made.
+    pub failed: Option<FailedStep>,
+    /// Steps that were not made: those after a failure, and those that somebody else makes.
+    pub left: Vec<Step>,
+    /// Jobs that have begun.
+    pub jobs: Vec<u64>,
+}
+
+/// A step that was not made, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailedStep {
+    /// What was to be done.
+    pub step: Step,
+    /// Why it was not.
+    pub error: OperationError,
+}
+
+impl Configuring {
+    /// Applies a file, or goes back to a version.
+    ///
+    /// # Errors
+    /// Nothing was changed: the file is wrong, the plan is out of date, or the first step failed.
+    pub async fn apply_config(
+        &self,
+        request: &ApplyRequest,
+        user: &str,
+    ) -> Result<ApplyView, OperationError> {
+        let _alone = self.applying.try_lock().map_err(|_| {
+            OperationError::precondition("busy", "another configuration is being applied here")
+        })?;
+        let catalog = self.control.catalog();
+        let wanted = self.wanted(&catalog, &request.config)?;
+        let steps = wanted.steps(&catalog)?;
+        if let Some(seen) = &request.seen {
+            check_seen(&steps, seen, request.move_data, catalog.epoch.0)?;
+        }
+        let (mine, left): (Vec<Step>, Vec<Step>) =
+            steps.into_iter().partition(|step| step.is_applied(request.move_data));
+        let mut view = ApplyView { left, ..ApplyView::default() };
+        if mine.is_empty() {
+            return Ok(view);
+        }
+        drop(catalog);
+        let (mut version, begun) = self.begin_version(user, &request.message).await?;
+        view.version = Some(version.version);
+        let mut units = units(mine).into_iter();
+        for unit in units.by_ref() {
+            match self.make(&wanted, &unit).await {
+                Ok(jobs) => {
+                    view.jobs.extend(jobs);
+                    view.done.extend(unit);
+                }
+                Err(error) => {
+                    let mut unit = unit.into_iter();
+                    view.failed = unit.next().map(|step| FailedStep { step, error });
+                    view.left.splice(0..0, unit);
+                    break;
+                }
+            }
+        }
+        view.left.extend(units.flatten());
+        if let Some(failed) = view.failed.take_if(|_| view.done.is_empty()) {
+            self.forget_version(&version, begun).await?;
+            return Err(failed.error);
+        }
+        version.steps.clone_from(&view.done);
+        version.state = if view.failed.is_some() { "partly" } else { "applied" }.to_owned();
+        version.yaml = Some(self.exported(&self.control.catalog())?);
+        self.end_version(&version, begun).await?;
+        Ok(view)
+    }
+
+    /// Makes what belongs to one change; the job that it began.
+    async fn make(&self, wanted: &Wanted, unit: &[Step]) -> Result<Vec<u64>, OperationError> {
+        let Some(step) = unit.first() else { return Ok(Vec::new()) };
+        let catalog = self.control.catalog();
+        // Rows are evened out after the shards have come, which is what that step was planned for.
+        if step.kind != Kind::Data {
+            let now = wanted.steps(&catalog)?;
+            if let Some(step) = unit.iter().find(|step| !now.iter().any(|one| one.is_same(step))) {
+                let message = format!("somebody else has changed it meanwhile: {}", step.line());
+                return Err(OperationError::precondition("changed_meanwhile", message));
+            }
+        }
+        let wish = wanted.wish();
+        let change = match step.kind {
+            Kind::Cluster => {
+                let name = wanted.file.name().to_owned();
+                Some(Change::SetCluster { name })
+            }
+            Kind::Failover => {
+                let policy = wanted.file.policies.failover.map(FailoverPolicy::from);
+                policy.map(Change::SetFailoverPolicy)
+            }
+            Kind::Limit | Kind::Setting => planner::shared(&catalog, &wish).change(&catalog),
+            Kind::Rule => {
+                let rules = planner::rules(&catalog, &wish).map_err(OperationError::usage)?;
+                Some(Change::SetRules(rules))
+            }
+            Kind::User => Some(user_change(wanted, &catalog, step)?),
+            Kind::Database => {
+                self.statistics
+                    .inside()?
+                    .create_database(&step.name)
+                    .await
+                    .map_err(statement_failed)?;
+                None
+            }
+            Kind::Shard | Kind::Replica | Kind::Table | Kind::Data | Kind::Primary => {
+                return self.move_data(wanted, &catalog, step).await;
+            }
+        };
+        if let Some(change) = change {
+            self.control.propose(change).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Steps that copy or move rows.
+    async fn move_data(
+        &self,
+        wanted: &Wanted,
+        catalog: &Catalog,
+        step: &Step,
+    ) -> Result<Vec<u64>, OperationError> {
+        let jobs = |started: Started| started.jobs();
+        match step.kind {
+            Kind::Shard if step.sign == Sign::Add => {
+                self.topology.add_shard(&new_shard(wanted, &step.name)).await.map(|_| Vec::new())
+            }
+            Kind::Shard => {
+                self.topology.drain_shard(&step.name, StartRequest::default()).await.map(jobs)
+            }
+            Kind::Replica => {
+                let (shard, server) = step.name.split_once(' ').unwrap_or((&step.name, ""));
+                let request = AddReplicaRequest { local: false, server: Some(server.to_owned()) };
+                self.topology.add_replica(shard, &request).await.map(|_| Vec::new())
+            }
+            Kind::Table => {
+                let is_it =
+                    |table: &&Arc<Table>| full_name(&table.database, &table.name) == step.name;
+                let table = catalog.tables().find(is_it);
+                let table = table.ok_or_else(|| OperationError::not_found("table", &step.name))?;
+                let clause = step.after.as_deref().unwrap_or_default();
+                let begun = self
+                    .statistics
+                    .inside()?
+                    .spread_anew(&table.database, &table.name, clause)
+                    .await;
+                begun.map(|job| vec![job.0]).map_err(statement_failed)
+            }
+            Kind::Data => {
+                let goal = Some(PlanRequest { all: true, ..PlanRequest::default() });
+                self.rebalancing
+                    .start(StartRequest { goal, ..StartRequest::default() })
+                    .await
+                    .map(jobs)
+            }
+            Kind::Primary
+            | Kind::Cluster
+            | Kind::Failover
+            | Kind::Limit
+            | Kind::Setting
+            | Kind::User
+            | Kind::Database
+            | Kind::Rule => {
+                let message = format!("a person does this: {}", step.line());
+                Err(OperationError::precondition("by_hand", message))
+            }
+        }
+    }
+}
+
+/// The request for a shard of the file.
+fn new_shard(wanted: &Wanted, name: &str) -> AddRequest {
+    let name = name.to_owned();
+    let spec = match wanted.file.shards.as_ref().map(|shards| &shards.value) {
+        Some(ShardsSpec::Servers(servers)) => servers.get(&name),
+        Some(ShardsSpec::Local(_)) | None => None,
+    };
+    match spec {
+        Some(spec) => {
+            let (primary, replicas) = (Some(spec.primary.clone()), spec.replicas.clone());
+            AddRequest { name, local: false, primary, replicas, compute: spec.compute }
+        }
+        None => AddRequest { name, local: true, ..AddRequest::default() },
+    }
+}
+
+fn user_change(wanted: &Wanted, catalog: &Catalog, step: &Step) -> Result<Change, OperationError> {
+    let name = step.name.clone();
+    if step.sign == Sign::Remove {
+        return Ok(Change::DropUser { name });
+    }
+    let spec = wanted.file.users.get(&name);
+    let spec = spec.ok_or_else(|| OperationError::usage(format!("the file has no user {name}")))?;
+    let written = &spec.value;
+    let mut spec = seed::of_user(&name, written);
+    // An export says of everybody who may not do everything what he may.
+    if wanted.whole && spec.rights.is_none() {
+        spec.rights = Some(Rights::all());
+    }
+    let known = catalog.users.get(&name).map(Arc::as_ref);
+    let usual = Admission::default();
+    let admitted = known.map_or(&usual, |user| &user.admission);
+    spec.admission = Some(written.admission(admitted, wanted.whole));
+    let user = sow::user(known, &spec);
+    user.map(Change::PutUser).map_err(|failure| OperationError::failed("user", failure.message))
+}
+
+fn statement_failed(error: SqlError) -> OperationError {
+    OperationError::precondition("statement", error.message_text())
+}
+
+/// Steps that are one change together: all rules are, and all that proxies follow.
+fn units(steps: Vec<Step>) -> Vec<Vec<Step>> {
+    let together = |one: &Step, other: &Step| match (one.kind, other.kind) {
+        (Kind::Rule, Kind::Rule) => true,
+        (one, other) => [one, other].iter().all(|kind| [Kind::Limit, Kind::Setting].contains(kind)),
+    };
+    let mut units: Vec<Vec<Step>> = Vec::new();
+    for step in steps {
+        match units.last_mut().filter(|unit| unit.last().is_some_and(|last| together(last, &step)))
+        {
+            Some(unit) => unit.push(step),
+            None => units.push(vec![step]),
+        }
+    }
+    units
+}
+
+/// Refuses a plan when other steps would be made by now.
+fn check_seen(
+    now: &[Step],
+    seen: &[Step],
+    move_data: bool,
+    epoch: u64,
+) -> Result<(), OperationError> {
+    let mine = |steps: &[Step]| -> Vec<Step> {
+        steps.iter().filter(|step| step.is_applied(move_data)).cloned().collect()
+    };
+    let (now, seen) = (mine(now), mine(seen));
+    let lacks = |steps: &[Step], step: &Step| !steps.iter().any(|one| one.is_same(step));
+    let new = now.iter().find(|step| lacks(&seen, step)).map(|step| ("to be done", step));
+    let gone = seen.iter().find(|step| lacks(&now, step)).map(|step| ("out of date", step));
+    let Some((what, step)) = gone.or(new) else { return Ok(()) };
+    let message = format!(
+        "the plan is out of date: the catalog is version {epoch} by now, and this is {what}: {}",
+        step.line()
+    );
+    Err(OperationError::new(Problem::Stale, "stale_plan", message)
+        .hint("make a new one: shardline plan -f cluster.yaml"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shardline_config::step::By;
+
+    fn step(kind: Kind, name: &str, before: &str) -> Step {
+        Step::new(kind, name, Some(before.to_owned()), Some("wanted".to_owned()))
+    }
+
+    #[test]
+    fn rules_are_one_change_and_users_are_not() {
+        let kinds = [Kind::Limit, Kind::Setting, Kind::User, Kind::User, Kind::Rule, Kind::Rule];
+        let units = units(kinds.into_iter().map(|kind| step(kind, "x", "")).collect());
+        assert_eq!(units.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 2]);
+    }
+
+    #[test]
+    fn a_plan_is_out_of_date_when_what_it_touches_has_changed() {
+        let seen = [step(Kind::Rule, "a.b", "BROADCAST")];
+        let priced = Step { cost: Some(Default::default()), ..seen[0].clone() };
+        assert_eq!(check_seen(&[priced], &seen, false, 7), Ok(()));
+        let other = [step(Kind::Rule, "a.b", "SINGLE")];
+        let error = check_seen(&other, &seen, false, 7).expect_err("another rule by now");
+        assert_eq!((error.problem, error.code.as_str()), (Problem::Stale, "stale_plan"));
+        assert!(check_seen(&[], &seen, false, 7).is_err(), "somebody has done it");
+        assert!(check_seen(&seen, &[], false, 7).is_err(), "there is more to do");
+        // What this apply does not make may change.
+        let table = [step(Kind::Table, "a.b", "BROADCAST").by(By::Move, "ALTER TABLE", "")];
+        assert_eq!(check_seen(&table, &[], false, 7), Ok(()));
+        assert!(check_seen(&table, &[], true, 7).is_err());
+    }
+}

@@ -1,0 +1,83 @@
+//! What steps cost: rows and bytes as the servers guess them. A server that does not answer leaves its step
+//! without a cost; no step is held up by it.
+
+use super::Configuring;
+use crate::ShardView;
+use shardline_config::{
+    planner::full_name,
+    step::{Cost, Kind, Sign, Step},
+};
+use shardline_model::catalog::{Catalog, TableKind};
+use shardline_rebalancer::plan::plan_document::minutes;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Rows and bytes, where they are known.
+type Size = Option<(u64, u64)>;
+
+impl Configuring {
+    /// Adds what each step moves.
+    pub(crate) async fn add_costs(&self, catalog: &Catalog, steps: &mut [Step]) {
+        let is = |step: &Step, kind: Kind| step.kind == kind;
+        let adds_shard = |step: &Step| is(step, Kind::Shard) && step.sign == Sign::Add;
+        let copies = steps.iter().any(adds_shard);
+        let names: BTreeSet<&String> =
+            steps.iter().filter(|step| is(step, Kind::Table)).map(|step| &step.name).collect();
+        let concerned: BTreeSet<&String> = catalog
+            .tables()
+            .filter(|table| {
+                (copies && table.kind == TableKind::Broadcast)
+                    || names.contains(&full_name(&table.database, &table.name))
+            })
+            .map(|table| &table.database)
+            .collect();
+        let mut tables: BTreeMap<String, Size> = BTreeMap::new();
+        let mut copied: Size = Some((0, 0));
+        for database in concerned {
+            for table in self.statistics.tables(database).await.unwrap_or_default() {
+                let size = table.rows.zip(table.bytes);
+                if table.kind == "broadcast" {
+                    copied = sum(copied, size);
+                }
+                tables.insert(full_name(&table.database, &table.name), size);
+            }
+        }
+        let kinds = [Kind::Shard, Kind::Replica, Kind::Data];
+        let shards = match steps.iter().any(|step| kinds.contains(&step.kind)) {
+            true => self.topology.shards_by_catalog(catalog).await,
+            false => Vec::new(),
+        };
+        let added = steps.iter().filter(|step| adds_shard(step)).count();
+        for step in steps {
+            let size = match (step.kind, step.sign) {
+                (Kind::Table, _) => tables.get(&step.name).copied().flatten(),
+                (Kind::Shard, Sign::Add) => copied,
+                (Kind::Shard | Kind::Replica, _) => of_shard(&shards, &step.name),
+                (Kind::Data, _) => evened(&shards, added),
+                _ => None,
+            };
+            step.cost = size.map(|(rows, bytes)| Cost {
+                rows,
+                bytes,
+                minutes: minutes(rows, bytes, None).ceil() as u64,
+            });
+        }
+    }
+}
+
+fn sum(one: Size, other: Size) -> Size {
+    one.zip(other).map(|((rows, bytes), more)| (rows + more.0, bytes + more.1))
+}
+
+/// The step's name begins with the shard's.
+fn of_shard(shards: &[ShardView], name: &str) -> Size {
+    let name = name.split(' ').next().unwrap_or_default();
+    let found = shards.iter().find(|shard| shard.name.eq_ignore_ascii_case(name))?;
+    found.rows.zip(found.bytes)
+}
+
+/// What goes to so many more shards when all are to have the same.
+fn evened(shards: &[ShardView], added: usize) -> Size {
+    let all = shards.iter().map(|shard| shard.rows.zip(shard.bytes)).fold(Some((0, 0)), sum)?;
+    let (added, count) = (added as u64, (shards.len() + added).max(1) as u64);
+    Some((all.0 / count * added, all.1 / count * added))
+}

@@ -1,0 +1,94 @@
+//! What every part of the operations uses: the catalog, and connections to the shards' servers.
+
+pub(crate) mod definitions;
+pub(crate) mod keeping;
+pub mod upgrade;
+
+use shardline_admin::{error::OperationError, server::Server};
+use shardline_meta_client::{MetaClient, ProposeError};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    change::{Applied, Change},
+    id::Epoch,
+};
+use shardline_mysql::account::{Account, Endpoint, endpoint};
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+/// A service that starts after the operations are created, or not at all in this process.
+pub(crate) type Late<T> = Arc<OnceLock<T>>;
+
+/// The metadata service and the shards' servers.
+pub struct ControlPlane {
+    pub(crate) meta: Arc<MetaClient>,
+    pub(crate) account: Account,
+}
+
+impl ControlPlane {
+    /// The catalog of now. A copy: whoever holds the client's own keeps proxies from acknowledging newer ones.
+    pub(crate) fn catalog(&self) -> Catalog {
+        Catalog::clone(&self.meta.catalog())
+    }
+
+    pub(crate) async fn propose(&self, change: Change) -> Result<Applied, OperationError> {
+        self.meta.propose(change).await.map_err(|error| match &error {
+            ProposeError::Rejected(why) => OperationError::rejected(why),
+            error => OperationError::unavailable("metadata", shardline_base::chain(error)),
+        })
+    }
+
+    /// Waits until every proxy acts by an epoch or a newer one.
+    pub(crate) async fn acknowledged(&self, since: Epoch) -> Result<(), OperationError> {
+        let begun = Instant::now();
+        loop {
+            let status = self.meta.cluster_status().await.map_err(|error| {
+                OperationError::unavailable("metadata", shardline_base::chain(&error))
+            })?;
+            if status.is_acknowledged(since) {
+                return Ok(());
+            }
+            if begun.elapsed() > ACKNOWLEDGE_MAX {
+                let leases = status.leases.iter();
+                let behind: Vec<String> = leases
+                    .filter(|lease| lease.acknowledged.is_none_or(|epoch| epoch < since))
+                    .map(|lease| format!("{} ({})", lease.proxy, lease.registration.address))
+                    .collect();
+                let who = match behind.is_empty() {
+                    true => "a proxy that has ended and is not fenced".to_owned(),
+                    false => format!("proxies {}", behind.join(", ")),
+                };
+                return Err(OperationError::timed_out(
+                    "acknowledge",
+                    format!(
+                        "{who} did not follow the catalog within {} s",
+                        ACKNOWLEDGE_MAX.as_secs()
+                    ),
+                )
+                .hint("look for long statements with SHOW PROCESSLIST, then run it again"));
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// A connection to a server that is called `name` in messages.
+    pub(crate) async fn server(
+        &self,
+        name: &str,
+        address: &ServerAddress,
+    ) -> Result<Server, OperationError> {
+        Server::connect(name, address, &self.account).await
+    }
+
+    /// The same for whoever moves rows.
+    pub(crate) fn endpoint(&self, address: &ServerAddress) -> Endpoint {
+        endpoint(address, &self.account)
+    }
+}
+
+/// How long proxies may take to acknowledge a change.
+const ACKNOWLEDGE_MAX: Duration = Duration::from_secs(60);
+
+/// Between two looks at something that is waited for.
+pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(20);

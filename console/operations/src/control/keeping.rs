@@ -1,0 +1,91 @@
+//! Records of the catalog as values: what operating the cluster leaves behind and needs again.
+
+use super::ControlPlane;
+use serde::{Serialize, de::DeserializeOwned};
+use shardline_admin::error::OperationError;
+use shardline_model::{change::Change, id::Epoch};
+
+/// A value, and the version of it that was read.
+#[derive(Clone, Debug)]
+pub(crate) struct Kept<T> {
+    pub name: String,
+    pub version: Epoch,
+    pub(crate) value: T,
+}
+
+impl ControlPlane {
+    /// All values of a kind, by name. What cannot be read is left out: another version may have written it.
+    pub(crate) fn kept<T: DeserializeOwned>(&self, kind: &str) -> Vec<Kept<T>> {
+        let records = self.meta.catalog().records.clone();
+        let all = records.get(kind).into_iter().flatten();
+        let read = |(name, record): (&String, &shardline_model::record::Record)| {
+            let value = serde_json::from_str(&record.text).inspect_err(|error| {
+                tracing::warn!(kind, %name, %error, "a record is not understood");
+            });
+            Some(Kept { name: name.clone(), version: record.version, value: value.ok()? })
+        };
+        all.filter_map(read).collect()
+    }
+
+    /// Writes a value over the version that was read; None when there was none.
+    pub(crate) async fn keep<T: Serialize>(
+        &self,
+        kind: &str,
+        name: &str,
+        from: Option<Epoch>,
+        value: &T,
+    ) -> Result<(), OperationError> {
+        let text = serde_json::to_string(value)
+            .map_err(|error| OperationError::failed("record", error.to_string()))?;
+        let change = Change::PutRecord { kind: kind.to_owned(), name: name.to_owned(), from, text };
+        self.propose(change).await.map(|_| ())
+    }
+
+    /// Drops a value of which this version was read.
+    pub(crate) async fn forget(
+        &self,
+        kind: &str,
+        name: &str,
+        from: Epoch,
+    ) -> Result<(), OperationError> {
+        let change = Change::DropRecord { kind: kind.to_owned(), name: name.to_owned(), from };
+        self.propose(change).await.map(|_| ())
+    }
+}
+
+/// The name of a number, so that names are in the order of their numbers.
+pub(crate) fn numbered(number: u64) -> String {
+    format!("{number:012}")
+}
+
+#[cfg(test)]
+mod tests {
+    use shardline_formats::{Walker, layout};
+    use shardline_model::version::ClusterVersion;
+
+    /// The types that are stored as records. Their layout belongs to the cluster version.
+    type StoredRecords = (
+        (
+            shardline_monitor::alarms::alarm::Alarm,
+            shardline_monitor::alarms::alarm::Silence,
+            shardline_monitor::alarms::receiver::Receiver,
+            shardline_monitor::alarms::rule::RuleSetting,
+        ),
+        (crate::access::approvals::ApprovalPolicy, crate::access::approvals::Noted),
+        (crate::recovery::archives::Noted, crate::recovery::schedules::Noted),
+        (crate::recovery::backups::BackupView, crate::recovery::restores::RestoreView),
+        (
+            crate::monitoring::inspection_schedule::InspectionSchedule,
+            shardline_monitor::inspection::report::Report,
+        ),
+        (crate::monitoring::capacity::Noted, crate::configuring::versions::ConfigVersion),
+        (shardline_meta_client::difference::Difference, shardline_model::function::Uses),
+        shardline_meta_client::panic::ReportedPanic,
+    );
+
+    #[test]
+    fn no_record_changes_without_a_new_cluster_version() {
+        let records = Walker::json(&[]).layout::<StoredRecords>();
+        layout::check("catalog-records", ClusterVersion::CURRENT.0, &records);
+    }
+}

@@ -1,0 +1,27 @@
+//! Collects facts, and runs inspections and alarms on them.
+
+pub mod alarms;
+pub mod capacity;
+pub(crate) mod definition_facts;
+mod facts;
+pub mod inspection_schedule;
+pub mod inspections;
+
+use crate::{
+    control::{ControlPlane, Late},
+    recovery::Recovery,
+    statistics::Statistics,
+};
+use shardline_failover::Supervisor;
+use std::{path::PathBuf, sync::Arc};
+
+/// Collects facts, and runs inspections and alarms on them.
+pub struct Monitoring {
+    pub(crate) control: Arc<ControlPlane>,
+    pub(crate) statistics: Arc<Statistics>,
+    pub(crate) recovery: Arc<Recovery>,
+    /// Monitors the replica groups.
+    pub(crate) supervisor: Late<Arc<Supervisor>>,
+    /// This process's certificate files.
+    pub(crate) certificates: parking_lot::Mutex<Vec<PathBuf>>,
+}

@@ -1,0 +1,411 @@
+//! Alarms: the process that supervises servers looks every few seconds, and keeps in the catalog what begins and
+//! ends; every process shows them, and takes what people say of them.
+
+use super::{Monitoring, facts::Depth};
+use crate::control::keeping::{Kept, numbered};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shardline_admin::{
+    error::OperationError,
+    records::{RECEIVERS, RULE_SETTINGS},
+};
+use shardline_base::{Shutdown, unix_s};
+use shardline_monitor::{
+    alarms::{
+        Alarm, Board, Command, Rule, RuleSetting, Silence,
+        events::History,
+        receiver::{Message, Receiver},
+        rule::ActiveRule,
+        rules::{self, RULES},
+    },
+    inspection::{Facts, Language, Level},
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tokio::sync::mpsc;
+
+const ALARMS: &str = "alarm";
+const SILENCES: &str = "silence";
+
+/// Between two looks.
+const LOOK_PAUSE: Duration = Duration::from_secs(5);
+/// Alarms that are over and still shown.
+const OVER_MAX: usize = 200;
+/// Silences at a time.
+const SILENCES_MAX: usize = 100;
+/// The longest silence: a month.
+const SILENCE_MAX_S: u64 = 31 * 86_400;
+/// Receivers of alarms.
+const RECEIVERS_MAX: usize = 10;
+/// Messages that wait for a receiver.
+const MESSAGES_MAX: usize = 256;
+/// The longest text of a person, in letters.
+const TEXT_CHARS_MAX: usize = 500;
+
+/// Somebody looks after an alarm.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct AckRequest {
+    /// Who; whoever asks unless named.
+    pub owner: Option<String>,
+    /// What there is to say.
+    pub note: Option<String>,
+}
+
+/// Nobody is to be told of some alarms for a while.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SilenceRequest {
+    /// Alarms of this rule alone.
+    pub rule: Option<String>,
+    /// Alarms about what has this in its name alone.
+    pub subject: Option<String>,
+    /// For how many minutes.
+    pub minutes: u64,
+    /// Why.
+    pub note: Option<String>,
+}
+
+/// A rule as it is in force.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RuleView {
+    /// What it is called by.
+    pub id: String,
+    /// Whether it is on.
+    pub enabled: bool,
+    /// How bad its alarms are.
+    pub level: Level,
+    /// What is wrong.
+    pub title: String,
+    /// What to do.
+    pub advice: String,
+    /// From where on it is too much.
+    pub limit: u64,
+    /// What the limit is measured in.
+    pub unit: String,
+    /// For how many seconds it must be so.
+    pub for_s: u64,
+    /// Whether an operator has changed it.
+    pub changed: bool,
+}
+
+impl RuleView {
+    fn new(rule: &'static Rule, setting: &RuleSetting, language: Language) -> Self {
+        let active = ActiveRule::new(rule, setting);
+        Self {
+            id: rule.id.to_owned(),
+            enabled: active.enabled,
+            level: active.level,
+            title: rule.title.in_language(language).to_owned(),
+            advice: rule.advice.in_language(language).to_owned(),
+            limit: active.limit,
+            unit: rule.unit.to_owned(),
+            for_s: active.for_s,
+            changed: *setting != RuleSetting::default(),
+        }
+    }
+}
+
+impl Monitoring {
+    /// Looks and keeps, where this process supervises, until it is told to stop.
+    pub async fn watch_alarms(self: Arc<Self>, stop: Shutdown) {
+        let (messages, queue) = mpsc::channel(MESSAGES_MAX);
+        let looking = async {
+            let (begun, mut board) = (Instant::now(), Board::default());
+            let mut history = History::new(&self.control.catalog(), 0);
+            loop {
+                tokio::time::sleep(LOOK_PAUSE).await;
+                if !self.supervisor.get().is_some_and(|supervisor| supervisor.leads()) {
+                    board = Board::default();
+                    history = History::new(&self.control.catalog(), begun.elapsed().as_secs());
+                    continue;
+                }
+                let now_s = begun.elapsed().as_secs();
+                let mut facts = self.facts(Depth::Quick).await;
+                if facts.nodes.is_empty() {
+                    // Alarms cannot be stored without the metadata service.
+                    continue;
+                }
+                let mut next = history.clone();
+                facts.events = next.step(now_s..=begun.elapsed().as_secs(), &facts);
+                match self.look_for_alarms(now_s, &facts, &mut board, &messages).await {
+                    Ok(()) => history = next,
+                    Err(error) => tracing::warn!(%error, "alarms are not kept"),
+                }
+            }
+        };
+        let both = futures_util::future::join(looking, self.tell_receivers(queue));
+        stop.or(both).await;
+    }
+
+    async fn look_for_alarms(
+        &self,
+        now_s: u64,
+        facts: &Facts,
+        board: &mut Board,
+        messages: &mpsc::Sender<Alarm>,
+    ) -> Result<(), OperationError> {
+        if let Err(error) = self.note_disks(facts).await {
+            tracing::warn!(%error, "what disks hold is not noted");
+        }
+        let kept: Vec<Kept<Alarm>> = self.control.kept(ALARMS);
+        let alarms: Vec<Alarm> = kept.iter().map(|one| one.value.clone()).collect();
+        let active: Vec<ActiveRule> = self.active_rules();
+        let mut last = alarms.iter().map(|alarm| alarm.id).max().unwrap_or(0);
+        for command in board.step(now_s, facts, &active, &alarms) {
+            let alarm = match command {
+                Command::Raise { rule, level, subject, evidence } => {
+                    last += 1;
+                    let cut = evidence.floor_char_boundary(TEXT_CHARS_MAX);
+                    let evidence = evidence[..cut].to_owned();
+                    let alarm = Alarm::new(last, rule, level, unix_s());
+                    let alarm = Alarm { subject, evidence, ..alarm };
+                    self.control.keep(ALARMS, &numbered(last), None, &alarm).await?;
+                    alarm
+                }
+                Command::Resolve(id) => {
+                    let Some(old) = kept.iter().find(|one| one.value.id == id) else { continue };
+                    let alarm = Alarm { resolved_unix_s: Some(unix_s()), ..old.value.clone() };
+                    self.control.keep(ALARMS, &old.name, Some(old.version), &alarm).await?;
+                    alarm
+                }
+            };
+            tracing::warn!(
+                rule = alarm.rule,
+                subject = alarm.subject,
+                open = alarm.is_open(),
+                "alarm"
+            );
+            if messages.try_send(alarm).is_err() {
+                tracing::warn!("receivers of alarms are too slow: one is not told");
+            }
+        }
+        let over = kept.iter().rev().filter(|one| !one.value.is_open()).skip(OVER_MAX);
+        for old in over {
+            self.control.forget(ALARMS, &old.name, old.version).await?;
+        }
+        Ok(())
+    }
+
+    async fn tell_receivers(&self, mut queue: mpsc::Receiver<Alarm>) {
+        while let Some(alarm) = queue.recv().await {
+            let silences = self.silences();
+            let told = self.receivers().into_iter().map(|receiver| {
+                let language = receiver.lang.as_deref().and_then(|lang| lang.parse().ok());
+                let alarm = alarm.clone().told(language.unwrap_or_default(), &silences, unix_s());
+                let message =
+                    Message { cluster: self.control.meta.catalog().cluster.clone(), alarm };
+                async move {
+                    if message.alarm.silenced {
+                        return;
+                    }
+                    if let Err(error) = receiver.tell(&message).await {
+                        tracing::warn!(receiver = receiver.name, %error, "an alarm is not told");
+                    }
+                }
+            });
+            futures_util::future::join_all(told).await;
+        }
+    }
+
+    fn settings(&self) -> Vec<Kept<RuleSetting>> {
+        self.control.kept(RULE_SETTINGS)
+    }
+
+    fn active_rules(&self) -> Vec<ActiveRule> {
+        let settings = self.settings();
+        let usual = RuleSetting::default();
+        let setting = |rule: &Rule| settings.iter().find(|one| one.name == rule.id);
+        let active = |rule| ActiveRule::new(rule, setting(rule).map_or(&usual, |one| &one.value));
+        RULES.iter().map(active).collect()
+    }
+
+    /// Alarms, the newest first; those that are over too when wanted.
+    pub fn alarms(&self, over_too: bool, language: Language) -> Vec<Alarm> {
+        let (silences, now) = (self.silences(), unix_s());
+        let all = self.control.kept::<Alarm>(ALARMS).into_iter().rev().map(|one| one.value);
+        let wanted = all.filter(|alarm| over_too || alarm.is_open());
+        wanted.map(|alarm| alarm.told(language, &silences, now)).collect()
+    }
+
+    /// Notes who looks after an alarm.
+    ///
+    /// # Errors
+    /// There is none of this number.
+    pub async fn acknowledge_alarm(
+        &self,
+        id: u64,
+        owner: &str,
+        request: AckRequest,
+    ) -> Result<Alarm, OperationError> {
+        let mut kept = self.control.kept::<Alarm>(ALARMS).into_iter();
+        let found = kept.find(|one| one.value.id == id);
+        let found = found.ok_or_else(|| {
+            OperationError::not_found("alarm", id).hint("shardline alarm list --all shows them")
+        })?;
+        let mut alarm = found.value;
+        alarm.owner = Some(short(request.owner.unwrap_or_else(|| owner.to_owned()))?);
+        alarm.note = request.note.map(short).transpose()?;
+        self.control.keep(ALARMS, &found.name, Some(found.version), &alarm).await?;
+        Ok(alarm.told(Language::English, &self.silences(), unix_s()))
+    }
+
+    /// All rules, as they are in force.
+    pub fn alarm_rules(&self, language: Language) -> Vec<RuleView> {
+        let settings = self.settings();
+        let view = |rule: &'static Rule| {
+            let setting = settings.iter().find(|one| one.name == rule.id);
+            let setting = setting.map(|one| one.value.clone()).unwrap_or_default();
+            RuleView::new(rule, &setting, language)
+        };
+        RULES.iter().map(view).collect()
+    }
+
+    /// Changes a rule. What is not named stays; nothing named makes it as it was at first.
+    ///
+    /// # Errors
+    /// There is no such rule.
+    pub async fn set_alarm_rule(
+        &self,
+        id: &str,
+        change: RuleSetting,
+    ) -> Result<RuleView, OperationError> {
+        let rule = rules::named(id).ok_or_else(|| {
+            OperationError::not_found("rule", id).hint("shardline alarm rule list shows them")
+        })?;
+        let old = self.settings().into_iter().find(|one| one.name == id);
+        let version = old.as_ref().map(|one| one.version);
+        let setting = match change == RuleSetting::default() {
+            true => change,
+            false => old.map(|one| one.value).unwrap_or_default().with(change).beside(rule),
+        };
+        match version {
+            Some(version) if setting == RuleSetting::default() => {
+                self.control.forget(RULE_SETTINGS, id, version).await?;
+            }
+            None if setting == RuleSetting::default() => {}
+            version => self.control.keep(RULE_SETTINGS, id, version, &setting).await?,
+        }
+        Ok(RuleView::new(rule, &setting, Language::English))
+    }
+
+    /// Silences that have not ended.
+    pub fn silences(&self) -> Vec<Silence> {
+        let all = self.control.kept::<Silence>(SILENCES).into_iter().map(|one| one.value);
+        all.filter(|silence| silence.until_unix_s > unix_s()).collect()
+    }
+
+    /// Nobody is told of some alarms for a while.
+    ///
+    /// # Errors
+    /// It is too long, for no such rule, or there are too many.
+    pub async fn add_silence(
+        &self,
+        owner: &str,
+        request: SilenceRequest,
+    ) -> Result<Silence, OperationError> {
+        if !(1..=SILENCE_MAX_S / 60).contains(&request.minutes) {
+            let message = format!("a silence is 1 to {} minutes long", SILENCE_MAX_S / 60);
+            return Err(OperationError::usage(message));
+        }
+        if let Some(unknown) = request.rule.as_ref().filter(|id| rules::named(id).is_none()) {
+            return Err(OperationError::usage(format!("there is no rule {unknown:?}"))
+                .hint("shardline alarm rule list shows them"));
+        }
+        let kept: Vec<Kept<Silence>> = self.control.kept(SILENCES);
+        let id = kept.last().map_or(0, |last| last.value.id) + 1;
+        let (open, over): (Vec<_>, Vec<_>) =
+            kept.into_iter().partition(|one| one.value.until_unix_s > unix_s());
+        if open.len() >= SILENCES_MAX {
+            let message = format!("there are {SILENCES_MAX} silences");
+            return Err(OperationError::precondition("limit", message)
+                .hint("end one: shardline alarm silence end ID"));
+        }
+        for old in over {
+            self.control.forget(SILENCES, &old.name, old.version).await?;
+        }
+        let silence = Silence {
+            id,
+            rule: request.rule,
+            subject: request.subject.map(short).transpose()?,
+            until_unix_s: unix_s() + request.minutes * 60,
+            owner: owner.to_owned(),
+            note: request.note.map(short).transpose()?,
+        };
+        self.control.keep(SILENCES, &numbered(id), None, &silence).await?;
+        Ok(silence)
+    }
+
+    /// Ends a silence.
+    ///
+    /// # Errors
+    /// There is none of this number.
+    pub async fn end_silence(&self, id: u64) -> Result<(), OperationError> {
+        let found =
+            self.control.kept::<Silence>(SILENCES).into_iter().find(|one| one.value.id == id);
+        let found = found.ok_or_else(|| OperationError::not_found("silence", id))?;
+        self.control.forget(SILENCES, &found.name, found.version).await
+    }
+
+    /// Who is told of alarms.
+    pub fn receivers(&self) -> Vec<Receiver> {
+        self.control.kept(RECEIVERS).into_iter().map(|one| one.value).collect()
+    }
+
+    /// Adds or changes who is told of alarms.
+    ///
+    /// # Errors
+    /// Its address cannot be used, or there are too many.
+    pub async fn set_receiver(&self, receiver: &Receiver) -> Result<(), OperationError> {
+        receiver.check().map_err(OperationError::usage)?;
+        if let Some(lang) = &receiver.lang {
+            lang.parse::<Language>().map_err(OperationError::usage)?;
+        }
+        let kept: Vec<Kept<Receiver>> = self.control.kept(RECEIVERS);
+        let old = kept.iter().find(|one| one.name == receiver.name);
+        if old.is_none() && kept.len() >= RECEIVERS_MAX {
+            let message = format!("there are {RECEIVERS_MAX} receivers");
+            return Err(OperationError::precondition("limit", message));
+        }
+        self.control.keep(RECEIVERS, &receiver.name, old.map(|one| one.version), receiver).await
+    }
+
+    /// Takes away who is told of alarms.
+    ///
+    /// # Errors
+    /// There is none of this name.
+    pub async fn remove_receiver(&self, name: &str) -> Result<(), OperationError> {
+        let found = self.receiver(name)?;
+        self.control.forget(RECEIVERS, &found.name, found.version).await
+    }
+
+    /// Tells a receiver of an alarm that is none, once.
+    ///
+    /// # Errors
+    /// There is none of this name, or it does not take it.
+    pub async fn test_receiver(&self, name: &str) -> Result<(), OperationError> {
+        let receiver = self.receiver(name)?.value;
+        let alarm = Alarm::new(0, "test", Level::Low, unix_s());
+        let alarm = alarm.told(Language::English, &[], unix_s());
+        let message = Message { cluster: self.control.meta.catalog().cluster.clone(), alarm };
+        receiver.attempt(&message).await.map_err(|error| {
+            OperationError::unavailable("receiver", format!("{name} is not told: {error}"))
+        })
+    }
+
+    fn receiver(&self, name: &str) -> Result<Kept<Receiver>, OperationError> {
+        let found =
+            self.control.kept::<Receiver>(RECEIVERS).into_iter().find(|one| one.name == name);
+        found.ok_or_else(|| OperationError::not_found("receiver", name))
+    }
+}
+
+/// A text of a person, when it is not too long.
+fn short(text: String) -> Result<String, OperationError> {
+    match text.chars().count() <= TEXT_CHARS_MAX {
+        true => Ok(text),
+        false => Err(OperationError::usage(format!("a text has at most {TEXT_CHARS_MAX} letters"))),
+    }
+}

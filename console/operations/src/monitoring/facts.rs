@@ -1,0 +1,377 @@
+//! Asks the cluster what it is like: every server at the same time, a few at once, none for long. Nothing is
+//! judged here.
+
+use super::Monitoring;
+use crate::{recovery::backups::COMPLETE, statistics::live::DigestOrder};
+use futures_util::future::join_all;
+use shardline_admin::{
+    error::OperationError,
+    server::{Server, number, place},
+};
+use shardline_base::unix_s;
+use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
+use shardline_model::catalog::{Apart, Catalog, ServerAddress, Table, TableKind};
+use shardline_monitor::inspection::{
+    certificate,
+    facts::{
+        CertificateFacts, DigestFacts, DiskFacts, Facts, JobFacts, NodeFacts, NumberedColumn,
+        ProxyFacts, ReplicationFacts, ServerFacts, ShardFacts, StatementFacts, TableFacts,
+        TransactionFacts,
+    },
+};
+use shardline_proxy::telemetry::stats::Point;
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+use tokio::sync::Semaphore;
+
+/// Servers that are asked at a time.
+const AT_ONCE: usize = 16;
+/// Digests that are looked at.
+const DIGESTS_MAX: usize = 200;
+/// A minute of statements.
+const MINUTE: Duration = Duration::from_secs(60);
+/// How long other proxies may take to tell what they have seen.
+const OTHERS_MAX: Duration = Duration::from_secs(4);
+
+/// The variables that somebody looks at.
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'datadir', \
+     'sql_mode', 'character_set_server', 'collation_server', 'lower_case_table_names', 'time_zone', \
+     'system_time_zone', 'tx_isolation', 'transaction_isolation', 'max_allowed_packet', \
+     'div_precision_increment', 'default_week_format', 'group_concat_max_len', 'innodb_lock_wait_timeout', \
+     'lock_wait_timeout', 'explicit_defaults_for_timestamp', 'log_bin', 'binlog_format', 'binlog_row_image', \
+     'binlog_row_metadata', 'gtid_strict_mode', 'gtid_mode', 'binlog_expire_logs_seconds', \
+     'innodb_flush_log_at_trx_commit', 'sync_binlog', 'innodb_doublewrite', 'innodb_snapshot_isolation', \
+     'log_slave_updates', 'rpl_semi_sync_master_enabled', 'rpl_semi_sync_master_timeout', 'read_only', \
+     'max_connections', 'innodb_buffer_pool_size', 'userstat', 'require_secure_transport')";
+const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Threads_connected', \
+     'Max_used_connections', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads', \
+     'Ssl_server_not_after')";
+/// When a transaction began is told in the time zone of the machine.
+const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0) \
+     FROM information_schema.innodb_trx";
+
+/// How much is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// What changes from second to second.
+    Quick,
+    /// Tables, indexes and accounts too.
+    Whole,
+}
+
+impl Depth {
+    /// How long one server may take.
+    fn limit(self) -> Duration {
+        match self {
+            Depth::Quick => Duration::from_secs(4),
+            Depth::Whole => Duration::from_secs(60),
+        }
+    }
+}
+
+impl Monitoring {
+    /// What is known of the cluster now.
+    pub(crate) async fn facts(&self, depth: Depth) -> Facts {
+        let catalog = self.control.catalog();
+        let turns = Semaphore::new(AT_ONCE);
+        let mut asked = Vec::new();
+        for shard in catalog.shards.values() {
+            let servers = std::iter::once((true, &shard.primary))
+                .chain(shard.replicas.iter().map(|replica| (false, replica)));
+            asked.extend(servers.map(|(primary, address)| {
+                self.server_facts(&shard.name, primary, address, depth, &turns)
+            }));
+        }
+        let (servers, status) = tokio::join!(join_all(asked), self.control.meta.cluster_status());
+        let mut facts = Facts { now_unix_s: unix_s(), servers, ..Facts::default() };
+        self.foresee_disks(&mut facts);
+        of_catalog(&mut facts, &catalog);
+        if let Ok(status) = status {
+            of_metadata(&mut facts, &status, &catalog);
+        }
+        facts.transactions = self.transaction_facts();
+        facts.statements = self.statement_facts(depth).await;
+        facts.certificates = self.certificate_facts(&facts);
+        let schedules = self.recovery.schedules().await.into_iter();
+        let overdue = schedules.filter_map(|one| Some((one.schedule.name, one.overdue_s?)));
+        facts.overdue_backups = overdue.collect();
+        facts.difference = shardline_meta_client::difference::Difference::last(&catalog);
+        facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
+        facts.found_anew = self.inspection_news();
+        facts.archive_behind_s = self.recovery.archive_behind_s().await;
+        if depth == Depth::Whole {
+            let backups = self.recovery.backups().await;
+            let complete = backups.iter().filter(|one| one.state == COMPLETE);
+            facts.backup_age_s = Some(complete.filter_map(|one| one.age_s).min());
+            facts.tables = catalog.tables().map(|table| table_facts(&catalog, table)).collect();
+            facts.audit_broken_at = catalog.access.audit.verify().err();
+        }
+        facts
+    }
+
+    async fn server_facts(
+        &self,
+        shard: &str,
+        primary: bool,
+        address: &ServerAddress,
+        depth: Depth,
+        turns: &Semaphore,
+    ) -> ServerFacts {
+        // The semaphore is never closed.
+        let _turn = turns.acquire().await;
+        let mut facts = ServerFacts {
+            shard: shard.to_owned(),
+            primary,
+            place: place(address),
+            zone: self.control.catalog().zone_of(&address.host, address.port).map(str::to_owned),
+            ..ServerFacts::default()
+        };
+        let limit = depth.limit();
+        let asked = self.ask(address, depth, &mut facts);
+        facts.problem = match tokio::time::timeout(limit, asked).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some(error.message),
+            Err(_) => Some(format!("no answer within {} s", limit.as_secs())),
+        };
+        facts
+    }
+
+    async fn ask(
+        &self,
+        address: &ServerAddress,
+        depth: Depth,
+        facts: &mut ServerFacts,
+    ) -> Result<(), OperationError> {
+        let mut server = self.control.server(&facts.shard, address).await?;
+        facts.variables = pairs(&mut server, VARIABLES).await?;
+        facts.status = pairs(&mut server, STATUS).await?;
+        facts.clock_ahead_ms = clock(&mut server).await?;
+        server.run("SET time_zone = 'SYSTEM', group_concat_max_len = 65536").await?;
+        let oldest = server.texts(OLDEST).await?;
+        facts.oldest_transaction_s =
+            oldest.first().and_then(|row| row.first()).map(|age| number(age));
+        facts.replication = replication(&mut server, facts).await?;
+        facts.disk = disk(&mut server, address, facts).await;
+        if depth == Depth::Whole {
+            super::definition_facts::ask(&mut server, facts).await?;
+        }
+        Ok(())
+    }
+
+    fn transaction_facts(&self) -> Vec<TransactionFacts> {
+        let rows = self.statistics.transaction_rows().unwrap_or_default().into_iter();
+        let fact = |mut row: crate::statistics::live::TransactionRow| {
+            let mut text = |name: &str| row.remove(name).flatten().unwrap_or_default();
+            TransactionFacts {
+                xid: text("xid"),
+                state: text("state"),
+                age_s: number(&text("age")),
+                waits_for: text("waits_for"),
+            }
+        };
+        rows.map(fact).collect()
+    }
+
+    /// Those of all proxies that answer.
+    async fn statement_facts(&self, depth: Depth) -> StatementFacts {
+        let digests = match depth {
+            Depth::Quick => Vec::new(),
+            Depth::Whole => {
+                let all =
+                    self.statistics.digests(DigestOrder::Time, DIGESTS_MAX, None, false).await;
+                all.map(|all| all.items).unwrap_or_default()
+            }
+        };
+        let digest = |one: crate::statistics::live::DigestView| DigestFacts {
+            id: one.id,
+            calls: one.calls,
+            errors: one.errors,
+            p99_ms: one.p99_us.unwrap_or(0) / 1_000,
+            several_shards: one.several_shards,
+        };
+        let since = unix_s().saturating_sub(MINUTE.as_secs());
+        let (points, slow) = tokio::join!(
+            self.statistics.all_points(MINUTE, OTHERS_MAX),
+            self.statistics.all_slow(since)
+        );
+        let points = points.unwrap_or_default().value;
+        StatementFacts {
+            digests: digests.into_iter().map(digest).collect(),
+            minute: points.iter().map(|point| point.statements).sum(),
+            minute_errors: points.iter().map(|point| point.errors).sum(),
+            minute_slow: slow.unwrap_or_default().value.len() as u64,
+            minute_p99_ms: points.iter().filter_map(Point::p99_us).max().unwrap_or(0) / 1_000,
+        }
+    }
+
+    /// Certificates of this process, and those that servers tell of.
+    fn certificate_facts(&self, facts: &Facts) -> Vec<CertificateFacts> {
+        let files = self.certificates.lock().clone();
+        let of_file = |path: std::path::PathBuf| {
+            let pem = std::fs::read(&path).ok();
+            CertificateFacts {
+                name: path.display().to_string(),
+                until_unix_s: pem.and_then(|pem| certificate::end_of_pem(&pem)),
+            }
+        };
+        let of_server = |server: &ServerFacts| {
+            let text = server.status.get("ssl_server_not_after").filter(|text| !text.is_empty())?;
+            Some(CertificateFacts {
+                name: server.name(),
+                until_unix_s: certificate::end_of_text(text),
+            })
+        };
+        files.into_iter().map(of_file).chain(facts.answering().filter_map(of_server)).collect()
+    }
+}
+
+/// Rows of a name and a value.
+async fn pairs(server: &mut Server, sql: &str) -> Result<BTreeMap<String, String>, OperationError> {
+    let pair = |row: Vec<String>| {
+        let mut row = row.into_iter();
+        Some((row.next()?.to_ascii_lowercase(), row.next()?))
+    };
+    Ok(server.texts(sql).await?.into_iter().filter_map(pair).collect())
+}
+
+/// How far a clock is ahead of ours: what the way there may have taken is no difference.
+async fn clock(server: &mut Server) -> Result<Option<i64>, OperationError> {
+    let now_ms = || {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        now.map_or(0, |now| now.as_millis() as i64)
+    };
+    let before = now_ms();
+    let told = server.texts("SELECT CAST(UNIX_TIMESTAMP(NOW(3)) * 1000 AS SIGNED)").await?;
+    let after = now_ms();
+    let told = told.first().and_then(|row| row.first()).and_then(|text| text.parse::<i64>().ok());
+    Ok(told.map(|told| if told < before { told - before } else { (told - after).max(0) }))
+}
+
+async fn replication(
+    server: &mut Server,
+    facts: &ServerFacts,
+) -> Result<Option<ReplicationFacts>, OperationError> {
+    let mariadb = facts.variable("version").is_some_and(|version| version.contains("MariaDB"));
+    let sql = if mariadb { "SHOW SLAVE STATUS" } else { "SHOW REPLICA STATUS" };
+    let Some(row) = server.named(sql).await?.into_iter().next() else { return Ok(None) };
+    let text = |old: &str, new: &str| {
+        let found = row.get(old).or_else(|| row.get(new));
+        found.cloned().flatten()
+    };
+    let runs = |old, new| text(old, new).as_deref() == Some("Yes");
+    let errors = [text("last_sql_error", ""), text("last_io_error", "")];
+    Ok(Some(ReplicationFacts {
+        runs: runs("slave_io_running", "replica_io_running")
+            && runs("slave_sql_running", "replica_sql_running"),
+        lag_s: text("seconds_behind_master", "seconds_behind_source")
+            .and_then(|text| text.parse().ok()),
+        error: errors.into_iter().flatten().find(|error| !error.is_empty()).unwrap_or_default(),
+    }))
+}
+
+/// The disk of a server's data: looked at where the server is on this machine, asked of it elsewhere.
+async fn disk(
+    server: &mut Server,
+    address: &ServerAddress,
+    facts: &ServerFacts,
+) -> Option<DiskFacts> {
+    let folder = facts.variable("datadir")?;
+    let here = address.host == "localhost"
+        || address.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    if here && Path::new(folder).is_dir() {
+        let disk = rustix::fs::statvfs(folder).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        return Some(DiskFacts { free: bytes(disk.f_bavail), size: bytes(disk.f_blocks) });
+    }
+    // A plugin that may not be there.
+    let sql = "SELECT path, available, total FROM information_schema.disks";
+    let rows = server.texts(sql).await.ok()?;
+    let holds = |row: &&Vec<String>| row.first().is_some_and(|path| folder.starts_with(&**path));
+    let row = rows.iter().filter(holds).max_by_key(|row| row.first().map(String::len))?;
+    let bytes = |place: usize| row.get(place).map(|text| number(text).saturating_mul(1_024));
+    Some(DiskFacts { free: bytes(1)?, size: bytes(2)? })
+}
+
+fn of_catalog(facts: &mut Facts, catalog: &Catalog) {
+    let shard = |shard: &std::sync::Arc<shardline_model::catalog::Shard>| ShardFacts {
+        name: shard.name.clone(),
+        state: match catalog.apart.get(&shard.id) {
+            None => "serving",
+            Some(Apart::Joining) => "joining",
+            Some(Apart::Draining) => "draining",
+            Some(Apart::Computing) => "computing",
+        }
+        .to_owned(),
+        replicas: shard.replicas.len(),
+        handover: catalog.handovers.get(&shard.id).map(|one| one.kind.to_string()),
+    };
+    facts.shards = catalog.shards.values().map(shard).collect();
+    let running = catalog.jobs.values().filter(|job| !job.state.phase.is_over());
+    let job = |job: &std::sync::Arc<shardline_model::moves::Job>| JobFacts {
+        id: job.id.0,
+        summary: job.summary.clone(),
+        phase: job.state.phase.to_string(),
+        age_s: facts.now_unix_s.saturating_sub(job.created_unix_s),
+        error: job.state.last_error.clone().unwrap_or_default(),
+    };
+    facts.jobs = running.map(job).collect();
+    let open = catalog.users.values().filter(|user| user.native_verifier.is_empty());
+    facts.open_accounts = open.map(|user| user.name.clone()).collect();
+    facts.failover = catalog.supervision.policy.name().to_owned();
+}
+
+fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
+    let name = |id| catalog.shards.get(&id).map(|shard| shard.name.clone());
+    let group = table.sharding().and_then(|sharding| catalog.groups.get(&sharding.group));
+    let shards: Vec<String> = match &table.kind {
+        TableKind::Single { shard } => name(*shard).into_iter().collect(),
+        // Every shard has the definition of a table that is spread, also where it has no rows of it.
+        TableKind::Sharded(_) | TableKind::Broadcast => {
+            catalog.shards.keys().filter_map(|id| name(*id)).collect()
+        }
+    };
+    let moves = group.is_some_and(|group| catalog.moves_of_group(group.id).next().is_some());
+    let changes = !catalog.reshards.is_empty() || !catalog.schema_changes.is_empty();
+    let column = table.auto_increment.and_then(|place| table.columns.get(place));
+    TableFacts {
+        database: table.database.clone(),
+        name: table.name.clone(),
+        sharded: group.is_some(),
+        view: table.is_view(),
+        collations: shardline_monitor::inspection::facts::collation_sum(&table.columns),
+        lacks_definer: table.is_view() && table.definer.is_none(),
+        shard_key: table.key_column_names().into_iter().map(str::to_owned).collect(),
+        shards,
+        numbered: column.map(|column| NumberedColumn {
+            name: column.name.clone(),
+            column_type: column.column_type.clone(),
+        }),
+        primary_key: table.unique_keys.first().is_some_and(|key| key.name == "PRIMARY"),
+        // A shard that joins may not have all definitions yet.
+        moving: moves || changes || catalog.apart.values().any(|apart| *apart != Apart::Computing),
+    }
+}
+
+fn of_metadata(facts: &mut Facts, status: &ClusterStatus, catalog: &Catalog) {
+    let last = status.last_log_index.unwrap_or(0);
+    let node = |node: &shardline_meta_client::rpc::NodeStatus| NodeFacts {
+        id: node.id,
+        address: node.address.clone(),
+        zone: catalog.zone_at(&node.address).map(str::to_owned),
+        behind: node.matched_index.map(|index| last.saturating_sub(index)),
+    };
+    facts.nodes = status.nodes.iter().map(node).collect();
+    let proxy = |lease: &shardline_meta_client::rpc::LeaseStatus| ProxyFacts {
+        id: lease.proxy.to_string(),
+        address: lease.registration.address.clone(),
+        version: lease.registration.version.clone(),
+        renewed_ms_ago: lease.renewed_ms_ago,
+    };
+    facts.proxies = status.leases.iter().map(proxy).collect();
+    let ended = status.incarnations.iter().filter(|one| one.state == IncarnationState::Ended);
+    facts.unfenced = ended.count() as u64;
+}

@@ -1,0 +1,36 @@
+//! Backups, their schedules, the binlog archive and restores.
+
+pub mod archives;
+pub mod backups;
+pub mod restores;
+pub mod schedules;
+pub(crate) mod works;
+
+use crate::control::{ControlPlane, Late};
+use shardline_backup::logical::progress::Progress;
+use shardline_failover::Supervisor;
+use shardline_local::servers::LocalShards;
+use shardline_meta_client::job::JobSet;
+use shardline_proxy::server::inside::Inside;
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
+
+/// Backups, their schedules, the binlog archive and restores.
+pub struct Recovery {
+    pub(crate) control: Arc<ControlPlane>,
+    /// This process's proxy.
+    pub(crate) inside: Late<Inside>,
+    /// The servers that this process runs.
+    pub(crate) local: Late<Arc<LocalShards>>,
+    /// Monitors the replica groups.
+    pub(crate) supervisor: Late<Arc<Supervisor>>,
+    /// The default destination of backups.
+    pub(crate) backup_folder: OnceLock<PathBuf>,
+    pub(crate) archive_health: archives::ArchiveHealth,
+    /// The backups and restores that run in this process.
+    pub(crate) works: JobSet<String, Progress>,
+    /// Where long operations run.
+    pub(crate) runtime: tokio::runtime::Handle,
+}

@@ -1,0 +1,388 @@
+//! The continuous archive: whether there is one, how it does, and backups of moments that are over. The process that
+//! supervises servers keeps it.
+
+use super::{Recovery, backups::entry};
+use crate::control::{definitions, keeping::Kept};
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shardline_admin::{error::OperationError, server::Server, time::parse_ms};
+use shardline_backup::{
+    archive::{
+        bring::Past,
+        copies::Copies,
+        keeper::{Habits, Health, Keeper},
+        place::Place,
+        record::{Base, Form},
+    },
+    logical::{
+        bucket::{Bucket, SCHEME},
+        manifest::Manifest,
+        progress::Progress,
+        sandbox::Sandbox,
+        seal::Recipients,
+        take::{Wanted, take},
+    },
+};
+use shardline_base::{Shutdown, unix_s};
+use shardline_model::id::ShardId;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+const ARCHIVE: &str = "archive";
+/// Between two looks at whether there is to be one.
+const LOOK_PAUSE: Duration = Duration::from_secs(2);
+/// Dumps are at most a month apart, and moments stay for at most a year.
+const DUMP_EVERY_H_MAX: u32 = 744;
+const KEEP_DAYS_MAX: u32 = 366;
+/// How long a cluster may take to be what it was.
+const BACK_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// An archive that is wanted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ArchiveSettings {
+    /// Its folder, on the machine of the process that keeps it: best one that all have. That of the cluster when not
+    /// named.
+    pub to: Option<String>,
+    /// Hours from one dump of a shard to the next.
+    pub dump_every_h: u32,
+    /// Days that can be brought back.
+    pub keep_days: u32,
+    /// Copy the files of servers on that machine, which come back much faster than statements and only into servers of
+    /// the same version. Those elsewhere are dumped as statements.
+    pub files: bool,
+    /// Where it is copied to all the time, as `s3://BUCKET/PREFIX`.
+    pub copy_to: Option<String>,
+    /// Public keys, as `age1...`, that the copy is encrypted for.
+    pub encrypt_for: Vec<String>,
+}
+
+impl Default for ArchiveSettings {
+    fn default() -> Self {
+        Self {
+            to: None,
+            dump_every_h: 24,
+            keep_days: 7,
+            files: false,
+            copy_to: None,
+            encrypt_for: Vec::new(),
+        }
+    }
+}
+
+/// The archive, and how it does.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ArchiveView {
+    /// What is wanted; None where there is to be none.
+    pub settings: Option<ArchiveSettings>,
+    /// The first moment that can be brought back.
+    pub first_unix_s: Option<u64>,
+    /// The last one.
+    pub last_unix_s: Option<u64>,
+    /// Seconds since then.
+    pub behind_s: Option<u64>,
+    /// Up to when it is copied, as far as this process knows.
+    pub copied_unix_s: Option<u64>,
+    /// The length of its files, where this process has them.
+    pub bytes: u64,
+    /// The newest dump of each shard.
+    pub dumps: BTreeMap<String, DumpView>,
+    /// What is in the way now, as far as this process knows.
+    pub trouble: Option<String>,
+}
+
+/// A dump of one shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DumpView {
+    /// What it is.
+    pub form: Form,
+    /// When it was begun.
+    pub began_unix_s: u64,
+    /// The length of its file.
+    pub bytes: u64,
+}
+
+/// The settings as they are kept.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Noted {
+    settings: ArchiveSettings,
+    since_unix_s: u64,
+}
+
+impl ArchiveSettings {
+    fn check(&self) -> Result<(), OperationError> {
+        let within = |value: u32, max: u32| (1..=max).contains(&value);
+        match () {
+            () if !within(self.dump_every_h, DUMP_EVERY_H_MAX) => Err(OperationError::usage(
+                format!("a shard is dumped every 1 to {DUMP_EVERY_H_MAX} hours"),
+            )),
+            () if !within(self.keep_days, KEEP_DAYS_MAX) => {
+                Err(OperationError::usage(format!("moments stay for 1 to {KEEP_DAYS_MAX} days")))
+            }
+            () => self.copies().map(|_| ()),
+        }
+    }
+
+    /// Where it is copied to.
+    fn copies(&self) -> Result<Option<Copies>, OperationError> {
+        let recipients = Recipients::parse(&self.encrypt_for)?;
+        match &self.copy_to {
+            None if recipients.is_empty() => Ok(None),
+            None => Err(OperationError::usage("only a copy is encrypted: name its place")),
+            Some(place) if !place.starts_with(SCHEME) => {
+                Err(OperationError::usage("copies go to s3://BUCKET/PREFIX"))
+            }
+            Some(place) => Ok(Some(Copies { bucket: Bucket::at(place)?, recipients })),
+        }
+    }
+}
+
+/// An archive that is being kept here.
+struct Keeping {
+    settings: ArchiveSettings,
+    stop: Shutdown,
+    task: tokio::task::JoinHandle<()>,
+}
+
+impl Recovery {
+    fn archive_settings(&self) -> Option<Kept<Noted>> {
+        self.control.kept(ARCHIVE).pop()
+    }
+
+    /// Seconds that could not be brought back now; None where there is to be no archive.
+    pub(crate) async fn archive_behind_s(&self) -> Option<u64> {
+        let Noted { settings, since_unix_s } = self.archive_settings()?.value;
+        let place = Place::at(&self.archive_folder(&settings).ok()?).ok()?;
+        let ends = tokio::task::spawn_blocking(move || place.ends()).await.ok()?.ok()?;
+        let last = ends.map_or(0, |(_, last)| last.at_ms / 1_000);
+        Some(unix_s().saturating_sub(last.max(since_unix_s)))
+    }
+
+    fn archive_folder(&self, settings: &ArchiveSettings) -> Result<PathBuf, OperationError> {
+        match (&settings.to, self.backup_folder.get(), self.local.get()) {
+            (Some(to), ..) => Ok(Path::new(to).to_owned()),
+            (None, Some(own), _) => Ok(own.join(ARCHIVE)),
+            (None, None, Some(local)) => Ok(local.backups().join(ARCHIVE)),
+            (None, None, None) => {
+                Err(OperationError::usage("this process has no folder for an archive")
+                    .hint("name one on its machine: --to /backups/archive"))
+            }
+        }
+    }
+
+    /// The archive, and how it does.
+    ///
+    /// # Errors
+    /// Its files cannot be read.
+    pub async fn archive(&self) -> Result<ArchiveView, OperationError> {
+        let Some(settings) = self.archive_settings().map(|kept| kept.value.settings) else {
+            return Ok(ArchiveView::default());
+        };
+        let place = Place::at(&self.archive_folder(&settings)?)?;
+        let catalog = self.control.catalog();
+        let shards = catalog.shards.values().map(|shard| (shard.id, shard.name.clone()));
+        let shards: Vec<(ShardId, String)> = shards.collect();
+        drop(catalog);
+        let looked = tokio::task::spawn_blocking(move || {
+            let dumps = shards.into_iter().filter_map(|(shard, name)| {
+                let Base { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
+                Some((name, DumpView { form, began_unix_s: began_ms / 1_000, bytes }))
+            });
+            Ok::<_, OperationError>((place.ends()?, place.bytes(), dumps.collect()))
+        });
+        let broken = |error| OperationError::failed("broken", format!("a look ended: {error}"));
+        let (ends, bytes, dumps) = looked.await.map_err(broken)??;
+        let last_unix_s = ends.as_ref().map(|(_, last)| last.at_ms / 1_000);
+        let health = self.archive_health.lock().clone();
+        Ok(ArchiveView {
+            settings: Some(settings),
+            first_unix_s: ends.as_ref().map(|(first, _)| first.at_ms.div_ceil(1_000)),
+            last_unix_s,
+            behind_s: last_unix_s.map(|last| unix_s().saturating_sub(last)),
+            bytes,
+            dumps,
+            copied_unix_s: health.copied_ms.map(|ms| ms / 1_000),
+            trouble: health.trouble.or(health.dumps).or(health.copies),
+        })
+    }
+
+    /// Begins an archive, or changes how it is kept.
+    ///
+    /// # Errors
+    /// It contradicts itself.
+    pub async fn set_archive(
+        &self,
+        settings: ArchiveSettings,
+    ) -> Result<ArchiveView, OperationError> {
+        settings.check()?;
+        Place::at(&self.archive_folder(&settings)?)?;
+        let known = self.archive_settings().map(|kept| kept.version);
+        let noted = Noted { settings, since_unix_s: unix_s() };
+        self.control.keep(ARCHIVE, ARCHIVE, known, &noted).await?;
+        self.archive().await
+    }
+
+    /// Ends the archive; its files stay.
+    ///
+    /// # Errors
+    /// There is none.
+    pub async fn end_archive(&self) -> Result<ArchiveView, OperationError> {
+        let view = self.archive().await?;
+        match self.archive_settings() {
+            Some(kept) => self.control.forget(ARCHIVE, ARCHIVE, kept.version).await.map(|()| view),
+            None => Err(OperationError::not_found("archive", "of this cluster")),
+        }
+    }
+
+    /// Keeps the archive while this process supervises the servers, until it is told to stop.
+    pub async fn keep_archive(self: Arc<Self>, stop: Shutdown) {
+        let mut keeping = None::<Keeping>;
+        while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
+            let leads = self.supervisor.get().is_some_and(|supervisor| supervisor.leads());
+            let wanted = self.archive_settings().map(|kept| kept.value.settings).filter(|_| leads);
+            let same =
+                |one: &Keeping| Some(&one.settings) == wanted.as_ref() && !one.task.is_finished();
+            if keeping.as_ref().is_some_and(same) {
+                continue;
+            }
+            if let Some(old) = keeping.take() {
+                old.end().await;
+            }
+            keeping = wanted.and_then(|settings| self.begin_archive(settings, stop.child()));
+        }
+        if let Some(old) = keeping {
+            old.end().await;
+        }
+    }
+
+    fn begin_archive(&self, settings: ArchiveSettings, stop: Shutdown) -> Option<Keeping> {
+        let health = self.archive_health.clone();
+        let begun = self.archive_folder(&settings).and_then(|folder| Place::at(&folder));
+        let (place, copies) = match begun.and_then(|place| Ok((place, settings.copies()?))) {
+            Ok(begun) => begun,
+            Err(error) => {
+                health.lock().trouble = Some(error.message);
+                return None;
+            }
+        };
+        let keeper = Keeper {
+            place,
+            meta: self.control.meta.clone(),
+            account: self.control.account.clone(),
+            habits: Habits {
+                dump_every_h: settings.dump_every_h,
+                keep_days: settings.keep_days,
+                files: settings.files,
+            },
+            health: health.clone(),
+            copies,
+        };
+        let until = stop.clone();
+        let task = self.runtime.spawn(async move {
+            if let Err(error) = keeper.run(until).await {
+                tracing::warn!(%error, "the archive is not kept");
+                health.lock().trouble = Some(error.message);
+            }
+        });
+        Some(Keeping { settings, stop, task })
+    }
+
+    /// A moment that the archive has.
+    pub(crate) fn past_moment(&self, at: &str) -> Result<Archived, OperationError> {
+        let settings = self.archive_settings().ok_or_else(|| {
+            OperationError::precondition("no_archive", "this cluster keeps no archive")
+                .hint("begin one: shardline backup archive set; it knows what comes from then on")
+        })?;
+        let at_ms = parse_ms(at).ok_or_else(|| {
+            OperationError::usage(format!("{at} is no moment"))
+                .hint("write it in UTC, as 2026-11-21 14:05:00")
+        })?;
+        let folder = self.archive_folder(&settings.value.settings)?;
+        let past = Past::find(&folder, Some(at_ms))?;
+        Ok(Archived { folder, past, server: self.server_program().map(Path::to_owned) })
+    }
+}
+
+impl Keeping {
+    async fn end(self) {
+        self.stop.trigger();
+        if let Err(error) = self.task.await {
+            tracing::warn!(%error, "the archive ended badly");
+        }
+    }
+}
+
+/// A moment that is over.
+pub(crate) struct Archived {
+    folder: PathBuf,
+    past: Past,
+    server: Option<PathBuf>,
+}
+
+impl Archived {
+    pub(crate) fn at_ms(&self) -> u64 {
+        self.past.at_ms()
+    }
+
+    /// Takes a backup of it: from a cluster that is started for it beside the backup, and removed again.
+    pub(crate) async fn take(
+        self,
+        wanted: Wanted,
+        progress: &Arc<Progress>,
+    ) -> Result<Manifest, OperationError> {
+        progress.begin("brings all shards back as they were", 0);
+        let dir = wanted.store.room().join(format!(".{}.past", wanted.id));
+        let at = self.at_ms();
+        let at = format!(
+            "{}.{:03}",
+            shardline_admin::time::moment(at / 1_000).trim_end_matches('Z'),
+            at % 1_000
+        );
+        let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
+        let sandbox = Sandbox::start(&dir, &arguments, self.server.as_deref(), BACK_MAX).await?;
+        let taken = async {
+            let (login, meta) = (sandbox.login(), sandbox.meta().await?);
+            let definitions = besides_tables(&dir, &meta).await?;
+            let wanted = Wanted { login, meta: meta.clone(), definitions, ..wanted };
+            let taken = take(&wanted, progress).await;
+            meta.stop().await;
+            taken
+        };
+        let taken = taken.await;
+        let stopped = sandbox.stop().await;
+        let manifest = taken?;
+        stopped.map(|()| manifest)
+    }
+}
+
+/// Views and stored programs of a cluster in a folder.
+async fn besides_tables(
+    dir: &Path,
+    meta: &shardline_meta_client::MetaClient,
+) -> Result<Vec<shardline_backup::logical::manifest::DefinitionEntry>, OperationError> {
+    let account = shardline_local::Account::load_or_create(&dir.join("backend.password"))
+        .map_err(|error| OperationError::failed("sandbox", shardline_base::chain(&error)))?;
+    let account = shardline_mysql::account::Account {
+        user: account.user,
+        password: account.password,
+        roots: None,
+    };
+    let catalog = shardline_model::catalog::Catalog::clone(&meta.catalog());
+    let Some(shard) = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)) else {
+        return Ok(Vec::new());
+    };
+    let databases: Vec<String> = catalog.databases.keys().cloned().collect();
+    let mut server = Server::connect(&shard.name, &shard.primary, &account).await?;
+    let all = definitions::besides_tables(&databases, &mut server).await?;
+    Ok(all.into_iter().map(entry).collect())
+}
+
+/// How an archive does that is kept here, if any.
+pub(super) type ArchiveHealth = Arc<Mutex<Health>>;

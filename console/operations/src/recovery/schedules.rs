@@ -1,0 +1,331 @@
+//! Backups that are taken again and again. The schedules are in the catalog; the process that supervises servers
+//! takes the backups, and each process removes old ones that are on its own machine.
+
+use super::{
+    Recovery,
+    backups::{BackupRequest, BackupView, COMPLETE, FAILED, VerifyRequest},
+    works::{INTERRUPTED, RUNNING},
+};
+use crate::control::keeping::Kept;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shardline_admin::{error::OperationError, records::SCHEDULES};
+use shardline_backup::logical::seal::Recipients;
+use shardline_base::unix_s;
+use std::sync::Arc;
+
+/// What has failed is tried again after so long.
+const RETRY_S: u64 = 900;
+/// Schedules of a cluster.
+const SCHEDULES_MAX: usize = 20;
+/// The longest time between two backups: a month.
+const EVERY_H_MAX: u32 = 744;
+/// Backups of one schedule that may stay.
+const KEEP_MAX: u32 = 200;
+
+/// A backup that is taken again and again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Schedule {
+    /// Its name: letters, digits, - and _.
+    pub name: String,
+    /// Hours from one to the next.
+    pub every_h: u32,
+    /// When, in minutes after midnight (UTC); the others are whole distances from it.
+    pub at_minute: u32,
+    /// How many complete ones stay; older ones are removed.
+    pub keep: u32,
+    /// A folder on the machine of whoever takes it, or `s3://BUCKET/PREFIX`; the folder of the process when not named.
+    pub to: Option<String>,
+    /// These databases; all when not named.
+    pub databases: Vec<String>,
+    /// Whether every byte of its files is read again afterwards.
+    pub check: bool,
+    /// Public keys, as `age1...`, that rows are encrypted for.
+    pub encrypt_for: Vec<String>,
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Self {
+            name: "daily".to_owned(),
+            every_h: 24,
+            at_minute: 120,
+            keep: 7,
+            to: None,
+            databases: Vec::new(),
+            check: true,
+            encrypt_for: Vec::new(),
+        }
+    }
+}
+
+/// A schedule, and how it goes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ScheduleView {
+    /// What is wanted.
+    pub schedule: Schedule,
+    /// When the next one is taken.
+    pub next_unix_s: u64,
+    /// Its newest complete backup.
+    pub last: Option<String>,
+    /// For how long one has been missing.
+    pub overdue_s: Option<u64>,
+}
+
+impl Schedule {
+    fn check(&self) -> Result<(), OperationError> {
+        let good = |one: char| one.is_ascii_alphanumeric() || one == '-' || one == '_';
+        let wrong = match () {
+            () if self.name.is_empty() || self.name.len() > 32 || !self.name.chars().all(good) => {
+                "the name of a schedule has 1 to 32 letters, digits, - or _".to_owned()
+            }
+            () if !(1..=EVERY_H_MAX).contains(&self.every_h) => {
+                format!("a backup is taken every 1 to {EVERY_H_MAX} hours")
+            }
+            () if self.at_minute >= 24 * 60 => "a day has 1440 minutes".to_owned(),
+            () if !(1..=KEEP_MAX).contains(&self.keep) => {
+                format!("1 to {KEEP_MAX} backups of a schedule stay")
+            }
+            () => return Ok(()),
+        };
+        Err(OperationError::usage(wrong))
+    }
+
+    fn last_time(&self, now_unix_s: u64) -> u64 {
+        last_time(self.every_h, self.at_minute, now_unix_s)
+    }
+
+    /// Whether one is to be taken now; the first is at once, so that a wrong folder is seen soon. `own` are its
+    /// backups, in any order.
+    fn is_due(&self, own: &[&BackupView], now_unix_s: u64) -> bool {
+        let time = self.last_time(now_unix_s);
+        let begun = own.iter().copied().filter(|backup| backup.began_unix_s >= time);
+        let newest = begun.max_by_key(|backup| backup.began_unix_s);
+        let again = |one: &BackupView| {
+            [FAILED, INTERRUPTED].contains(&one.state.as_str())
+                && now_unix_s.saturating_sub(one.began_unix_s) >= RETRY_S
+        };
+        newest.is_none_or(again)
+    }
+
+    /// For how long a complete backup has been missing.
+    fn overdue_s(&self, own: &[&BackupView], since_unix_s: u64, now_unix_s: u64) -> Option<u64> {
+        let time = self.last_time(now_unix_s);
+        let done = |one: &&&BackupView| one.state == COMPLETE && one.began_unix_s >= time;
+        let missing = time >= since_unix_s && own.iter().find(done).is_none();
+        // What was missed before counts as well.
+        let last = own.iter().filter(|one| one.state == COMPLETE).map(|one| one.began_unix_s).max();
+        let first = last.unwrap_or(since_unix_s) + u64::from(self.every_h) * 3_600;
+        missing.then(|| now_unix_s.saturating_sub(first.min(time)))
+    }
+
+    /// Those of its backups that are too many, oldest first.
+    fn surplus<'a>(&self, own: &[&'a BackupView]) -> Vec<&'a BackupView> {
+        let mut complete: Vec<&BackupView> =
+            own.iter().copied().filter(|one| one.state == COMPLETE).collect();
+        complete.sort_by_key(|one| one.began_unix_s);
+        complete.truncate(complete.len().saturating_sub(self.keep as usize));
+        complete
+    }
+}
+
+/// The last time at which something was to be done that is done every so many hours, whole distances from a minute
+/// after midnight (UTC). All in seconds since 1970.
+pub(crate) fn last_time(every_h: u32, at_minute: u32, now_unix_s: u64) -> u64 {
+    let (every, at) = (u64::from(every_h) * 3_600, u64::from(at_minute) * 60);
+    at + now_unix_s.saturating_sub(at) / every * every
+}
+
+/// A schedule as it is kept.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Noted {
+    schedule: Schedule,
+    since_unix_s: u64,
+}
+
+fn of<'a>(all: &'a [BackupView], schedule: &Schedule) -> Vec<&'a BackupView> {
+    all.iter().filter(|one| one.schedule.as_ref() == Some(&schedule.name)).collect()
+}
+
+impl Recovery {
+    /// All schedules, by name.
+    pub async fn schedules(&self) -> Vec<ScheduleView> {
+        let schedules = self.noted_schedules();
+        if schedules.is_empty() {
+            return Vec::new();
+        }
+        let (backups, now) = (self.backups().await, unix_s());
+        let view = |Noted { schedule, since_unix_s }: Noted| {
+            let own = of(&backups, &schedule);
+            let last = own.iter().find(|backup| backup.state == COMPLETE);
+            ScheduleView {
+                next_unix_s: match schedule.is_due(&own, now) {
+                    true => now,
+                    false => schedule.last_time(now) + u64::from(schedule.every_h) * 3_600,
+                },
+                last: last.map(|backup| backup.id.clone()),
+                overdue_s: schedule.overdue_s(&own, since_unix_s, now),
+                schedule,
+            }
+        };
+        schedules.into_iter().map(|kept| view(kept.value)).collect()
+    }
+
+    fn noted_schedules(&self) -> Vec<Kept<Noted>> {
+        self.control.kept(SCHEDULES)
+    }
+
+    /// Adds a schedule, or replaces the one of its name.
+    ///
+    /// # Errors
+    /// It contradicts itself, or there are too many.
+    pub async fn put_schedule(&self, schedule: Schedule) -> Result<ScheduleView, OperationError> {
+        schedule.check()?;
+        Recipients::parse(&schedule.encrypt_for)?;
+        let known = self.noted_schedules();
+        let old = known.iter().find(|kept| kept.name == schedule.name).map(|kept| kept.version);
+        if old.is_none() && known.len() >= SCHEDULES_MAX {
+            let message = format!("there are {SCHEDULES_MAX} schedules");
+            return Err(OperationError::precondition("limit", message));
+        }
+        let noted = Noted { schedule, since_unix_s: unix_s() };
+        self.control.keep(SCHEDULES, &noted.schedule.name, old, &noted).await?;
+        self.schedule(&noted.schedule.name).await
+    }
+
+    async fn schedule(&self, name: &str) -> Result<ScheduleView, OperationError> {
+        let found = self.schedules().await.into_iter().find(|view| view.schedule.name == name);
+        found.ok_or_else(|| {
+            OperationError::not_found("backup schedule", name)
+                .hint("shardline backup schedule list shows them")
+        })
+    }
+
+    /// Ends a schedule; its backups stay.
+    ///
+    /// # Errors
+    /// There is none of this name.
+    pub async fn drop_schedule(&self, name: &str) -> Result<ScheduleView, OperationError> {
+        let view = self.schedule(name).await?;
+        let kept = self.noted_schedules().into_iter().find(|kept| kept.name == name);
+        match kept {
+            Some(kept) => self.control.forget(SCHEDULES, name, kept.version).await.map(|()| view),
+            None => Ok(view),
+        }
+    }
+
+    /// Starts the scheduled backups that are due, and deletes expired ones.
+    pub(crate) async fn run_schedules(self: &Arc<Self>) {
+        let schedules = self.noted_schedules();
+        if schedules.is_empty() {
+            return;
+        }
+        let backups = self.backups().await;
+        for Noted { schedule, .. } in schedules.into_iter().map(|kept| kept.value) {
+            let own = of(&backups, &schedule);
+            if let Err(error) = self.keep_schedule(&schedule, &own).await {
+                tracing::warn!(schedule = schedule.name, %error, "a scheduled backup waits");
+            }
+        }
+    }
+
+    /// Whether this process is the one that does what is scheduled.
+    pub(crate) fn leads(&self) -> bool {
+        self.supervisor.get().is_some_and(|supervisor| supervisor.leads())
+    }
+
+    /// Whether this process is to remove a backup: it is on this machine, or where all reach it.
+    fn keeps(&self, backup: &BackupView) -> bool {
+        match self.store(&backup.place) {
+            Ok(store) => match store.folder() {
+                Some(folder) => folder.join(&backup.id).is_dir(),
+                None => self.leads(),
+            },
+            Err(_) => false,
+        }
+    }
+
+    async fn keep_schedule(
+        self: &Arc<Self>,
+        schedule: &Schedule,
+        own: &[&BackupView],
+    ) -> Result<(), OperationError> {
+        for old in schedule.surplus(own) {
+            // One that stays is no reason to take no others.
+            if self.keeps(old)
+                && let Err(error) = self.delete_backup(&old.id).await
+            {
+                tracing::warn!(id = old.id, %error, "an old backup is not removed");
+            }
+        }
+        let unchecked = |one: &&&BackupView| {
+            one.state == COMPLETE && one.verification.is_none() && one.by == self.own_name()
+        };
+        if let Some(new) = own.iter().find(unchecked).filter(|_| schedule.check) {
+            return self.verify_backup(&new.id, VerifyRequest::default()).await.map(|_| ());
+        }
+        let running = own.iter().any(|one| one.state == RUNNING);
+        if !self.leads() || running || !schedule.is_due(own, unix_s()) {
+            return Ok(());
+        }
+        let request = BackupRequest {
+            to: schedule.to.clone(),
+            databases: schedule.databases.clone(),
+            encrypt_for: schedule.encrypt_for.clone(),
+            ..BackupRequest::default()
+        };
+        tracing::info!(schedule = schedule.name, "a scheduled backup begins");
+        self.begin_backup(request, Some(schedule.name.clone())).await.map(|_| ())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400;
+
+    fn backup(began_unix_s: u64, state: &str) -> BackupView {
+        let state = state.to_owned();
+        BackupView { id: began_unix_s.to_string(), began_unix_s, state, ..BackupView::default() }
+    }
+
+    #[test]
+    fn one_is_due_from_its_time_on_until_it_was_taken() {
+        let daily = Schedule::default();
+        let two = 10 * DAY + 7_200;
+        let yesterday = backup(two - DAY + 5, COMPLETE);
+        assert!(!daily.is_due(&[&yesterday], two - 1));
+        assert!(daily.is_due(&[&yesterday], two));
+        assert!(daily.is_due(&[&yesterday], two + 40_000), "a missed one is taken later");
+        assert!(!daily.is_due(&[&yesterday, &backup(two + 3, RUNNING)], two + 60));
+        assert!(!daily.is_due(&[&backup(two + 3, COMPLETE)], two + DAY - 1));
+        assert!(daily.is_due(&[], two - 60), "the first is taken at once");
+    }
+
+    #[test]
+    fn what_failed_is_tried_again_later() {
+        let (daily, two) = (Schedule::default(), 10 * DAY + 7_200);
+        let failed = backup(two + 3, FAILED);
+        assert!(!daily.is_due(&[&failed], two + 600));
+        assert!(daily.is_due(&[&failed], two + 1_000));
+        assert_eq!(daily.overdue_s(&[&failed], 0, two + 7_200), Some(two + 7_200 - DAY));
+        let before = backup(two - DAY, COMPLETE);
+        assert_eq!(daily.overdue_s(&[&failed, &before], 0, two + 7_200), Some(7_200));
+        assert_eq!(daily.overdue_s(&[&backup(two, COMPLETE)], 0, two + 7_200), None);
+    }
+
+    #[test]
+    fn the_newest_stay() {
+        let schedule = Schedule { keep: 2, ..Schedule::default() };
+        let all = [5, 1, 4, 3].map(|day| backup(day * DAY, COMPLETE));
+        let failed = backup(2 * DAY, FAILED);
+        let own: Vec<&BackupView> = all.iter().chain([&failed]).collect();
+        let gone: Vec<u64> =
+            schedule.surplus(&own).iter().map(|one| one.began_unix_s / DAY).collect();
+        assert_eq!(gone, [1, 3]);
+    }
+}

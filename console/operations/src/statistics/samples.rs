@@ -1,0 +1,58 @@
+//! Transactions that the cluster's proxies have seen, of all of them.
+
+use super::{Statistics, together::told};
+use shardline_admin::error::{OperationError, Problem};
+use shardline_base::chain;
+use shardline_proxy::telemetry::stats::SampledMinute;
+use shardline_rebalancer::plan::forecast::Sample;
+use std::time::Duration;
+
+/// The question to other proxies.
+const QUESTION: &str = "CALL shardline.key_samples()";
+/// How long they may take.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A minute as samples, each with its part of the minute's weight.
+fn of_minute(minute: SampledMinute) -> impl Iterator<Item = Sample> {
+    let weight = minute.seen as f64 / minute.kept.len().max(1) as f64;
+    let unix_s = minute.unix_s;
+    minute.kept.into_iter().map(move |transaction| Sample { unix_s, weight, transaction })
+}
+
+impl Statistics {
+    /// Those of this process's proxy.
+    pub(crate) fn samples_here(&self) -> Vec<Sample> {
+        let Some(inside) = self.inside.get() else { return Vec::new() };
+        inside.statistics().sampled().into_iter().flat_map(of_minute).collect()
+    }
+
+    /// The same as texts: minute, weight, and the transaction as JSON.
+    pub(crate) fn sample_texts(&self) -> Vec<Vec<Option<String>>> {
+        let text = |sample: Sample| {
+            let transaction = serde_json::to_string(&sample.transaction).ok()?;
+            let (unix_s, weight) = (sample.unix_s.to_string(), sample.weight.to_string());
+            Some(vec![Some(unix_s), Some(weight), Some(transaction)])
+        };
+        self.samples_here().into_iter().filter_map(text).collect()
+    }
+
+    /// Those of all proxies, and what is missing.
+    ///
+    /// # Errors
+    /// The metadata service does not answer.
+    pub(crate) async fn samples(&self) -> Result<(Vec<Sample>, Vec<String>), OperationError> {
+        let here = self.samples_here();
+        let Some(inside) = self.inside.get() else { return Ok((here, Vec::new())) };
+        let answers = inside.ask_others(QUESTION, PATIENCE).await.map_err(|error| {
+            OperationError::new(Problem::Unavailable, "metadata", chain(&error))
+        })?;
+        let others = told(answers, read);
+        Ok((here.into_iter().chain(others.value).collect(), others.missing))
+    }
+}
+
+fn read(row: &[Option<String>]) -> Option<Sample> {
+    let [Some(unix_s), Some(weight), Some(text)] = row else { return None };
+    let transaction = serde_json::from_str(text).ok()?;
+    Some(Sample { unix_s: unix_s.parse().ok()?, weight: weight.parse().ok()?, transaction })
+}

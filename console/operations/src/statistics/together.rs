@@ -1,0 +1,192 @@
+//! What all proxies have seen of statements. Each counts for itself; whoever is asked asks the others and adds up.
+
+use super::Statistics;
+use serde::{Serialize, de::DeserializeOwned};
+use shardline_admin::error::{OperationError, Problem};
+use shardline_base::{chain, unix_s};
+use shardline_proxy::{
+    cluster::peers::PeerAnswer,
+    telemetry::stats::{DigestStat, DigestTotals, Point, SlowStatement},
+};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// How long others may take when somebody waits for numbers of a whole proxy.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The same for what is shown live.
+const LIVE_PATIENCE: Duration = Duration::from_secs(1);
+/// What is shown live is this old at most.
+const LIVE_PAUSE: Duration = Duration::from_millis(900);
+/// How far what is shown live goes back.
+const LIVE_S: u64 = 10;
+
+/// Something of all proxies.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OfAll<T> {
+    /// It.
+    pub(crate) value: T,
+    /// Proxies that did not tell theirs.
+    pub(crate) missing: Vec<String>,
+}
+
+/// The last seconds of all proxies.
+#[derive(Debug, Default)]
+pub struct LiveStatements {
+    /// Each second.
+    pub points: Vec<Point>,
+    /// Slow statements, the oldest first.
+    pub slow: Vec<SlowStatement>,
+}
+
+/// The same for everybody who looks.
+#[derive(Debug, Default)]
+pub(crate) struct Live {
+    seen: tokio::sync::Mutex<Option<(Instant, Arc<LiveStatements>)>>,
+}
+
+/// Reads what others answer, row by row.
+pub(super) fn told<T>(
+    answers: Vec<PeerAnswer>,
+    read: impl Fn(&[Option<String>]) -> Option<T>,
+) -> OfAll<Vec<T>> {
+    let mut all = OfAll { value: Vec::new(), missing: Vec::new() };
+    for answer in answers {
+        let rows = answer.rows.and_then(|rows| {
+            let values: Option<Vec<T>> = rows.iter().map(|row| read(row)).collect();
+            values.ok_or_else(|| "it answers in another form".to_owned())
+        });
+        match rows {
+            Ok(values) => all.value.extend(values),
+            Err(reason) => {
+                all.missing.push(format!("proxy {} is left out: {reason}", answer.address))
+            }
+        }
+    }
+    all
+}
+
+/// A value as a row of one text.
+fn row(value: &impl Serialize) -> Option<Vec<Option<String>>> {
+    serde_json::to_string(value).ok().map(|text| vec![Some(text)])
+}
+
+impl Statistics {
+    /// What `CALL shardline.seen(what, since)` tells other proxies: a value in each row.
+    pub(crate) fn seen_texts(&self, what: &str, since: u64) -> Option<Vec<Vec<Option<String>>>> {
+        let statistics = self.inside.get()?.statistics();
+        Some(match what {
+            "digests" => {
+                let totals = statistics.digests();
+                let other = (Some(statistics.since_unix_s()), totals.other);
+                let digests = totals.digests.into_iter().map(|one| (None, one));
+                std::iter::once(other).chain(digests).filter_map(|one| row(&one)).collect()
+            }
+            "slow" => {
+                let slow = statistics.slow_since(0);
+                let slow = slow.iter().filter(|one| one.unix_ms >= since * 1_000);
+                slow.filter_map(|one| row(&**one)).collect()
+            }
+            "points" => {
+                let span = Duration::from_secs(unix_s().saturating_sub(since));
+                statistics.series(span).1.iter().filter_map(row).collect()
+            }
+            _ => return None,
+        })
+    }
+
+    async fn of_others<T: DeserializeOwned>(
+        &self,
+        what: &str,
+        since: u64,
+        patience: Duration,
+    ) -> Result<OfAll<Vec<T>>, OperationError> {
+        let question = format!("CALL shardline.seen('{what}', {since})");
+        let answers = self.inside()?.ask_others(&question, patience).await.map_err(|error| {
+            OperationError::new(Problem::Unavailable, "metadata", chain(&error))
+        })?;
+        Ok(told(answers, |row| serde_json::from_str(row.first()?.as_ref()?).ok()))
+    }
+
+    /// Digests of all proxies, and since when the first of them counts.
+    ///
+    /// # Errors
+    /// This process has no proxy, or the metadata service does not answer.
+    pub(crate) async fn all_digests(&self) -> Result<OfAll<(DigestTotals, u64)>, OperationError> {
+        type Row = (Option<u64>, DigestStat);
+        let statistics = self.inside()?.statistics();
+        let (mut totals, mut since) = (statistics.digests(), statistics.since_unix_s());
+        let others = self.of_others::<Row>("digests", 0, PATIENCE).await?;
+        for (began, _) in &others.value {
+            since = since.min(began.unwrap_or(since));
+        }
+        let (heads, digests): (Vec<_>, Vec<_>) =
+            others.value.iter().partition(|(began, _)| began.is_some());
+        heads.into_iter().for_each(|(_, other)| totals.other.add(other));
+        totals.add(digests.into_iter().map(|(_, digest)| digest));
+        Ok(OfAll { value: (totals, since), missing: others.missing })
+    }
+
+    /// Slow statements of all proxies that ended at this second or later, the oldest first.
+    ///
+    /// # Errors
+    /// As [`Statistics::all_digests`].
+    pub(crate) async fn all_slow(
+        &self,
+        since_unix_s: u64,
+    ) -> Result<OfAll<Vec<SlowStatement>>, OperationError> {
+        self.slow_within(since_unix_s, PATIENCE).await
+    }
+
+    async fn slow_within(
+        &self,
+        since_unix_s: u64,
+        patience: Duration,
+    ) -> Result<OfAll<Vec<SlowStatement>>, OperationError> {
+        let here = self.inside()?.statistics().slow_since(0);
+        let mut all = self.of_others::<SlowStatement>("slow", since_unix_s, patience).await?;
+        let here = here.iter().filter(|one| one.unix_ms >= since_unix_s * 1_000);
+        all.value.extend(here.map(|one| SlowStatement::clone(one)));
+        all.value.sort_by_key(|one| (one.unix_ms, one.number));
+        Ok(all)
+    }
+
+    /// Rates of all proxies, second by second: ten minutes at most.
+    ///
+    /// # Errors
+    /// As [`Statistics::all_digests`].
+    pub(crate) async fn all_points(
+        &self,
+        span: Duration,
+        patience: Duration,
+    ) -> Result<OfAll<Vec<Point>>, OperationError> {
+        let (here, now) = (self.inside()?.statistics().series(span).1, unix_s());
+        let since = now.saturating_sub(span.as_secs());
+        let others = self.of_others::<Point>("points", since, patience).await?;
+        // What ended just now is not counted everywhere yet.
+        let complete = if others.value.is_empty() { u64::MAX } else { now - 1 };
+        let all = here.into_iter().chain(others.value).filter(|one| one.unix_s <= complete);
+        Ok(OfAll { value: Point::added(all), missing: others.missing })
+    }
+
+    /// The last seconds. However many look, other proxies are asked once a second.
+    ///
+    /// # Errors
+    /// As [`Statistics::all_digests`].
+    pub async fn live_statements(&self) -> Result<Arc<LiveStatements>, OperationError> {
+        let mut seen = self.live.seen.lock().await;
+        if let Some((at, live)) = &*seen
+            && at.elapsed() < LIVE_PAUSE
+        {
+            return Ok(live.clone());
+        }
+        let (points, slow) = tokio::join!(
+            self.all_points(Duration::from_secs(LIVE_S), LIVE_PATIENCE),
+            self.slow_within(unix_s().saturating_sub(LIVE_S), LIVE_PATIENCE)
+        );
+        let live = Arc::new(LiveStatements { points: points?.value, slow: slow?.value });
+        *seen = Some((Instant::now(), live.clone()));
+        Ok(live)
+    }
+}

@@ -1,0 +1,202 @@
+//! Shards: which there are, what they have, and how one goes.
+
+use super::{Topology, singles};
+use crate::{PlanRequest, ShardView, StartRequest, Started, rebalancing::rebalance, view::named};
+use futures_util::future::join_all;
+use shardline_admin::{error::OperationError, server::number};
+use shardline_model::{
+    catalog::{Apart, Catalog, Shard, TableKind},
+    change::Change,
+    id::ShardId,
+    moves::Throttle,
+    placement::Placement,
+};
+
+/// Rows and bytes of all that is not a server's own.
+const SIZES: &str = "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) \
+     FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND table_schema NOT IN \
+     ('information_schema', 'performance_schema', 'mysql', 'sys', '_shardline')";
+
+impl Topology {
+    /// All shards.
+    pub async fn shards(&self) -> Vec<ShardView> {
+        self.shards_by_catalog(&self.control.catalog()).await
+    }
+
+    /// The same by a catalog that was just read.
+    pub(crate) async fn shards_by_catalog(&self, catalog: &Catalog) -> Vec<ShardView> {
+        let asked = catalog.shards.values().map(|shard| self.view_of_shard(catalog, shard));
+        join_all(asked).await
+    }
+
+    /// One shard.
+    ///
+    /// # Errors
+    /// There is none of that name.
+    pub async fn shard(&self, name: &str) -> Result<ShardView, OperationError> {
+        let catalog = self.control.catalog();
+        let shard = named(&catalog, name)?.clone();
+        Ok(self.view_of_shard(&catalog, &shard).await)
+    }
+
+    async fn view_of_shard(&self, catalog: &Catalog, shard: &Shard) -> ShardView {
+        let mut view = described(catalog, shard);
+        let asked = async {
+            let mut server = self.control.server(&shard.name, &shard.primary).await?;
+            server.texts(SIZES).await
+        };
+        match asked.await {
+            Ok(rows) => {
+                view.up = true;
+                let of = |place: usize| {
+                    rows.first().and_then(|row| row.get(place)).map(|text| number(text))
+                };
+                (view.rows, view.bytes) = (of(0), of(1));
+            }
+            Err(error) => view.problem = Some(error.message),
+        }
+        view
+    }
+
+    /// Takes all data away from a shard: no new data goes there any more, a job moves what is there, and one
+    /// more each single table.
+    ///
+    /// # Errors
+    /// A single table cannot leave, no other shard is left, or there is no plan.
+    pub async fn drain_shard(
+        &self,
+        name: &str,
+        mut start: StartRequest,
+    ) -> Result<Started, OperationError> {
+        let catalog = self.control.catalog();
+        let shard = named(&catalog, name)?.clone();
+        let others: Vec<ShardId> =
+            catalog.open_shards().into_iter().filter(|id| *id != shard.id).collect();
+        let Some(first) = others.first().copied() else {
+            return Err(OperationError::precondition(
+                "last_shard",
+                format!("{} is the only shard that can have data", shard.name),
+            )
+            .hint("add another one first: shardline shard add"));
+        };
+        let throttle = rebalance::throttled(Throttle::default(), &start.throttle)?;
+        let tables = singles::living_on(&catalog, shard.id);
+        singles::check(&catalog, &tables, first)?;
+        self.control
+            .propose(Change::SetApart { id: shard.id, apart: Some(Apart::Draining) })
+            .await?;
+        for database in catalog.databases.values().filter(|database| database.home == shard.id) {
+            let homes = |id: &ShardId| {
+                catalog.databases.values().filter(|database| database.home == *id).count()
+            };
+            let home = others.iter().copied().min_by_key(homes).unwrap_or(first);
+            self.control.propose(Change::SetHome { name: database.name.clone(), home }).await?;
+        }
+        start.plan = None;
+        start.goal =
+            Some(PlanRequest { drain: Some(shard.name.clone()), ..start.goal.unwrap_or_default() });
+        let table_jobs = self.send_home(&tables, throttle).await?;
+        Ok(Started { table_jobs, ..self.rebalancing.start(start).await? })
+    }
+
+    /// Lets new data go to a shard again.
+    ///
+    /// # Errors
+    /// It is not being drained.
+    pub async fn undrain_shard(&self, name: &str) -> Result<ShardView, OperationError> {
+        let catalog = self.control.catalog();
+        let id = named(&catalog, name)?.id;
+        if !matches!(catalog.apart.get(&id), Some(Apart::Draining | Apart::Computing)) {
+            let message = format!("shard {name} is not being drained");
+            return Err(OperationError::precondition("not_draining", message));
+        }
+        self.control.propose(Change::SetApart { id, apart: None }).await?;
+        if let Some(local) = self.local.get().filter(|_| catalog.is_computing(id)) {
+            local.joined(name, false).await?;
+        }
+        self.shard(name).await
+    }
+
+    /// Takes away a shard that has nothing any more, and the server that was started for it here.
+    ///
+    /// # Errors
+    /// It has something, or there is none of that name.
+    pub async fn remove_shard(&self, name: &str) -> Result<ShardView, OperationError> {
+        let _alone = self.membership.start_alone(()).map_err(|_| {
+            OperationError::precondition("busy", "another shard is being added or removed here")
+        })?;
+        let view = self.shard(name).await?;
+        let id = ShardId(view.id);
+        let catalog = self.control.catalog();
+        if catalog.shards.len() == 1 {
+            let message = format!("{name} is the cluster's only shard");
+            return Err(OperationError::precondition("last_shard", message));
+        }
+        if let Some(local) = self.local.get() {
+            // So that a start after a crash does not add it again.
+            local.set_sown(&view.name, false).await?;
+        }
+        let epoch = match self.control.propose(Change::RemoveShard { id }).await {
+            Ok(applied) => applied.epoch,
+            Err(error) => {
+                if let Some(local) = self.local.get() {
+                    local.set_sown(&view.name, true).await?;
+                }
+                return Err(error.hint(format!("shardline shard drain {name}")));
+            }
+        };
+        self.control.acknowledged(epoch).await?;
+        if let Some(local) = self.local.get() {
+            local.remove(&view.name).await?;
+        }
+        Ok(view)
+    }
+}
+
+/// What the catalog says.
+fn described(catalog: &Catalog, shard: &Shard) -> ShardView {
+    let mut view = ShardView {
+        id: shard.id.0,
+        name: shard.name.clone(),
+        address: format!("{}:{}", shard.primary.host, shard.primary.port),
+        state: match catalog.apart.get(&shard.id) {
+            None => "serving",
+            Some(Apart::Joining) => "joining",
+            Some(Apart::Draining) => "draining",
+            Some(Apart::Computing) => "computing",
+        }
+        .to_owned(),
+        ..ShardView::default()
+    };
+    (view.replicas, view.handover) = super::replicas::places(catalog, shard);
+    for group in catalog.groups.values() {
+        match &group.placement {
+            Placement::Hash(map) => {
+                let owners = map.owners();
+                view.slots += owners.iter().filter(|owner| **owner == shard.id).count() as u64;
+            }
+            Placement::Range(units) => {
+                let its = units.iter().filter(|unit| unit.shard == shard.id);
+                view.intervals_and_values += its.count() as u64;
+            }
+            Placement::List(map) => {
+                let its = map.values.values().chain(&map.default);
+                view.intervals_and_values += its.filter(|owner| **owner == shard.id).count() as u64;
+            }
+        }
+    }
+    for database in catalog.databases.values().filter(|database| database.home == shard.id) {
+        view.home_of.push(database.name.clone());
+    }
+    for table in catalog.tables() {
+        if table.kind == (TableKind::Single { shard: shard.id }) && !table.is_view() {
+            view.single_tables.push(format!("{}.{}", table.database, table.name));
+        }
+    }
+    let units = catalog.moves.values().filter(|one| one.from == shard.id || one.to == shard.id);
+    let tables = catalog.reshards.values();
+    let tables = tables
+        .filter(|one| [&one.from_shards, &one.to_shards].iter().any(|all| all.contains(&shard.id)));
+    view.moves = (units.count() + tables.count()) as u64;
+    view
+}

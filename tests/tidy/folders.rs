@@ -1,0 +1,102 @@
+//! Rules inside the crates: their size, and which folder may import which.
+
+use crate::{files_with, shown};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+};
+
+/// The most lines that one crate's `src/` may have.
+const CRATE_LINES_MAX: usize = 35_000;
+/// The most files that may have an `impl Session`.
+const SESSION_FILES_MAX: usize = 45;
+
+/// Every file under a `src/`, as its crate's directory, its path in `src/`, and its text.
+fn sources() -> impl Iterator<Item = (String, String, String)> {
+    files_with("rs").into_iter().filter_map(|path| {
+        let name = shown(&path);
+        let (package, file) = name.split_once("/src/")?;
+        Some((package.to_owned(), file.to_owned(), fs::read_to_string(&path).expect("UTF-8")))
+    })
+}
+
+/// The top-level modules that a text names behind `root`, which is `crate::` or `super::`.
+fn imported(text: &str, root: &str) -> BTreeSet<String> {
+    let code = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or_default().lines();
+    let code: String = code.filter(|line| !line.trim_start().starts_with("//")).collect();
+    let word = |text: &str| -> String {
+        text.trim_start().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect()
+    };
+    let mut found = BTreeSet::new();
+    for rest in code.split(root).skip(1) {
+        let Some(list) = rest.strip_prefix('{') else {
+            found.insert(word(rest));
+            continue;
+        };
+        found.insert(word(list));
+        let mut depth = 0;
+        for (at, character) in list.char_indices() {
+            match character {
+                '}' if depth == 0 => break,
+                ',' if depth == 0 => drop(found.insert(word(&list[at + 1..]))),
+                _ => depth += i32::from(character == '{') - i32::from(character == '}'),
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn no_import_circle_crosses_folders() {
+    type Module = (String, String);
+    let mut imports: BTreeMap<Module, BTreeSet<String>> = BTreeMap::new();
+    let mut folders = BTreeSet::new();
+    for (package, file, text) in sources() {
+        if !(package.starts_with("console") || package == "proxy") || file.ends_with("tests.rs") {
+            continue;
+        }
+        let top = file.split(['/', '.']).next().unwrap_or_default().to_owned();
+        let names = imports.entry((package.clone(), top.clone())).or_default();
+        names.extend(imported(&text, "crate::"));
+        match file.contains('/') {
+            true => drop(folders.insert((package, top.clone()))),
+            false => names.extend(imported(&text, "super::")),
+        }
+        names.remove(&top);
+    }
+    assert!(imports[&("proxy".to_owned(), "session".to_owned())].contains("execute"));
+    for start in folders {
+        let (mut open, mut reached) = (vec![start.clone()], BTreeSet::new());
+        while let Some(module) = open.pop() {
+            for name in imports.get(&module).into_iter().flatten() {
+                assert!(*name != start.1, "{start:?} imports {module:?}, which imports it");
+                if reached.insert(name) {
+                    open.push((start.0.clone(), name.clone()));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn session_has_its_methods_in_its_own_folder_and_in_few_files() {
+    let files = sources()
+        .filter(|(package, _, text)| package == "proxy" && text.contains("\nimpl Session {"));
+    let files: Vec<String> = files.map(|(_, file, _)| file).collect();
+    assert!(
+        files.iter().all(|file| file.starts_with("session/") || file == "session.rs"),
+        "{files:?}"
+    );
+    assert!((1..=SESSION_FILES_MAX).contains(&files.len()), "{} files", files.len());
+}
+
+#[test]
+fn no_crate_is_too_large_and_all_have_one_module_style() {
+    let mut lines: BTreeMap<String, usize> = BTreeMap::new();
+    for (package, file, text) in sources() {
+        assert!(!file.ends_with("mod.rs"), "{package}/src/{file}: write foo.rs beside foo/");
+        *lines.entry(package).or_default() += text.lines().count();
+    }
+    lines.retain(|_, count| *count > CRATE_LINES_MAX);
+    assert!(lines.is_empty(), "more than {CRATE_LINES_MAX} lines: {lines:?}");
+}
