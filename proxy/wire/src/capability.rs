@@ -142,6 +142,7 @@ impl Capabilities {
     }
 
     /// Whether result sets end with an OK packet rather than with EOF packets.
+    #[inline]
     pub const fn deprecate_eof(self) -> bool {
         self.contains(Self::DEPRECATE_EOF)
     }

@@ -232,6 +232,12 @@ impl ResponseTracker {
                     continue;
                 }
             }
+            // Column definitions are only counted.
+            if let Due::Columns(count) = self.due {
+                self.due = self.definitions(count, Due::Columns, Due::ColumnsEnd);
+                self.pass(header, &mut position);
+                continue;
+            }
             let wanted = self.wanted(header);
             if body.len() < wanted {
                 break;
