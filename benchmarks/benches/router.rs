@@ -1,5 +1,5 @@
-//! What routing one statement costs: digest, plan-cache hit with its binding, parse and
-//! plan on a miss, and the sharding function.
+//! Microbenchmarks of routing one statement: digest, plan-cache hit and binding, parsing and
+//! planning on a miss, and the sharding function.
 
 use divan::{Bencher, black_box};
 use shardline_benchmarks::budget::{
@@ -12,7 +12,7 @@ use shardline_model::{
 };
 use shardline_router::digest::Digest;
 
-/// The binary's own.
+/// The allocator that the `shardline` binary uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,5 +1,5 @@
-//! What passing a result on costs: framing, the relay's walk over packets, and the merge
-//! of three shards' rows, by size of the result.
+//! Microbenchmarks of forwarding a result, by result size: framing, the relay's packet scan, and
+//! merging the rows of three shards.
 
 use bytes::BytesMut;
 use divan::{
@@ -9,7 +9,7 @@ use divan::{
 use shardline_benchmarks::budget::rows::{SHARDS, Shards, result, walk};
 use shardline_wire::packet::{self, Deframer};
 
-/// The binary's own.
+/// The allocator that the `shardline` binary uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,6 +1,5 @@
-//! Instruction budgets: what the hot paths cost in instructions, against a record that a
-//! check compares. Instructions are counted and not timed, so that a busy machine finds
-//! the same as an idle one.
+//! Instruction budgets: compares the instruction counts of the hot paths with recorded values.
+//! Unlike timings, the counts are the same on a busy machine and an idle one.
 
 pub mod cases;
 mod count;
@@ -17,25 +16,25 @@ use std::{
     process::{Command, ExitCode},
 };
 
-/// What to do with the budgets.
+/// Check or record the instruction budgets
 #[derive(Clone, Debug, ClapArgs)]
 pub struct Args {
-    /// Record what is counted now as the budgets
+    /// Record the current instruction counts as the budgets
     #[arg(long, conflicts_with = "check")]
     record: bool,
-    /// Fail if a case needs more instructions than its budget and its margin (the default)
+    /// Fail if a case exceeds its budget by more than the margin (the default)
     #[arg(long)]
     check: bool,
-    /// The record
+    /// Path of the budget file
     #[arg(long, default_value = "benchmarks/budgets.json")]
     file: PathBuf,
-    /// How far above its budget a case may be, in percent; unsaid it depends on the compiler
+    /// Allowed excess in percent [default: 5, or 15 if the compiler differs from the file's]
     #[arg(long)]
     margin: Option<u64>,
-    /// Only run this case; what counts instructions starts this
+    /// Run only this case (used internally under valgrind)
     #[arg(long, hide = true, requires = "rounds")]
     case: Option<String>,
-    /// How often
+    /// Number of iterations of --case
     #[arg(long, hide = true)]
     rounds: Option<usize>,
 }
@@ -43,7 +42,7 @@ pub struct Args {
 /// Checks or records the budgets.
 ///
 /// # Errors
-/// Nothing can be counted, or the record cannot be read or written.
+/// Counting fails, or the budget file cannot be read or written.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let (Some(case), Some(rounds)) = (&args.case, args.rounds) {
         return cases::run(case, rounds).map(|()| ExitCode::SUCCESS);
@@ -52,9 +51,9 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.record { record(&args, compiler) } else { check(&args, &compiler) }
 }
 
-/// The compiler's version.
+/// Returns the output of `rustc --version`.
 fn compiler() -> anyhow::Result<String> {
-    let output = Command::new("rustc").arg("--version").output().context("asking rustc")?;
+    let output = Command::new("rustc").arg("--version").output().context("running rustc")?;
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
@@ -76,12 +75,13 @@ fn check(args: &Args, compiler: &str) -> anyhow::Result<ExitCode> {
     let margin = args.margin.unwrap_or_else(|| record.margin_percent(compiler));
     if compiler != record.compiler {
         println!(
-            "warning: recorded with {}, this is {compiler}: margin {margin} %",
+            "warning: the budgets were recorded with {}, but this is {compiler}; using a margin \
+             of {margin}%",
             record.compiler
         );
     }
     let (mut failed, mut stale) = (false, false);
-    println!("{:>26} {:>9} {:>9}", "instructions of", "now", "budget");
+    println!("{:>26} {:>9} {:>9}", "case (instructions)", "now", "budget");
     for case in CASES {
         let count = count::instructions(case)?;
         let verdict = record.verdict(case.name, count, margin);
@@ -97,12 +97,12 @@ fn check(args: &Args, compiler: &str) -> anyhow::Result<ExitCode> {
         println!("{:>26} {count:>9} {budget:>9}{remark}", case.name);
     }
     if stale {
-        println!("much better than the record: keep it so with `{again}`");
+        println!("well below budget: run `{again}` to lock in the improvement");
     }
     if failed {
         println!(
-            "more than {margin} % above the budget: find out why; if the cost is wanted, `{again}` \
-             and say in the commit what it buys"
+            "more than {margin}% over budget: find the cause; if the cost is intended, run \
+             `{again}` and justify it in the commit message"
         );
         return Ok(ExitCode::FAILURE);
     }

@@ -1,5 +1,5 @@
-//! What a proxy holds in memory for clients that do little: thousands of idle connections,
-//! and one that reads a large result slowly.
+//! Measures proxy memory with thousands of idle connections, and with one client that reads a large
+//! result slowly.
 
 mod report;
 mod slow_reader;
@@ -20,40 +20,40 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shardline_tests::sql;
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-/// Connections that are opened and closed before anything counts: pools and caches fill.
+/// Connections opened and closed before measuring, to fill pools and caches.
 const WARM_UP_CONNECTIONS: u32 = 200;
-/// How long the proxy is left alone before its memory is read.
+/// Idle time before the proxy's memory usage is sampled.
 const REST: Duration = Duration::from_secs(2);
-/// File descriptors beside those of connections.
+/// File descriptors needed in addition to those of the connections.
 const OTHER_FILES: u64 = 500;
-/// The exit code of figures that do not hold a limit.
+/// Exit code when a result exceeds its limit.
 const LIMIT_MISSED: u8 = 2;
 
-/// What is measured.
+/// Options of the idle memory benchmark
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Idle connections
+    /// Number of idle connections
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = clap::value_parser!(u32).range(100..=50_000))]
     pub connections: u32,
     /// Size of the large result, in MiB
     #[arg(long, default_value_t = 1_024, value_name = "MIB", value_parser = clap::value_parser!(u64).range(16..=16_384))]
     pub result_mib: u64,
-    /// How fast it is read, in MiB per second
+    /// Read rate of the large result, in MiB/s
     #[arg(long, default_value_t = 50, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1_000))]
     pub rate_mib: u64,
-    /// Which clusters: shardline-1, shardline-1-unix, shardline-3
+    /// Clusters to measure: shardline-1, shardline-1-unix, shardline-3
     #[arg(long, value_delimiter = ',', value_name = "NAMES", default_values = ["shardline-1", "shardline-3"])]
     pub targets: Vec<String>,
-    /// Rows of a table
+    /// Number of rows per table
     #[arg(long, default_value_t = 100_000, value_name = "ROWS", value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub table_rows: u32,
-    /// A short run with few connections and a small result
+    /// Run a short test with few connections and a small result
     #[arg(long)]
     pub smoke: bool,
-    /// Hold the figures against the limits; ends with 2 when one is missed
+    /// Check the results against their limits; exit with status 2 if one is exceeded
     #[arg(long)]
     pub check: bool,
-    /// Folder for idle.md and idle.json [default: none are written]
+    /// Write idle.md and idle.json to this directory [default: write no files]
     #[arg(long, value_name = "FOLDER")]
     pub results: Option<PathBuf>,
 }
@@ -67,7 +67,7 @@ impl Args {
     }
 }
 
-/// Measures and reports.
+/// Runs the benchmark and prints the report.
 ///
 /// # Errors
 /// A process does not start, or a client fails.
@@ -89,15 +89,16 @@ pub fn run(args: Args) -> Result<ExitCode> {
     Ok(if missed { ExitCode::from(LIMIT_MISSED) } else { ExitCode::SUCCESS })
 }
 
-/// Raises this process's limit of open files, which the processes that it starts inherit.
+/// Raises the open files limit of this process, which its children inherit.
 fn raise_file_limit(needed: u64) -> Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     ensure!(
         maximum.is_none_or(|maximum| maximum >= needed),
-        "{needed} open files are needed and {maximum:?} allowed: raise the hard limit (ulimit -Hn)"
+        "the benchmark needs {needed} open files, but the limit is {maximum:?}: raise the hard \
+         limit (ulimit -Hn)"
     );
     let current = maximum.or(Some(needed));
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).context("raising the limit of files")
+    setrlimit(Resource::Nofile, Rlimit { current, maximum }).context("raising the open files limit")
 }
 
 async fn measure(args: &Args) -> Result<Report> {
@@ -108,17 +109,17 @@ async fn measure(args: &Args) -> Result<Report> {
     let mut figures = Vec::new();
     for place in 0..bed.targets.len() {
         let name = bed.targets[place].name.clone();
-        // Each measurement has a proxy of its own: memory that was freed is memory that the
-        // next one would not ask for.
+        // Restart the proxy for each measurement; otherwise it would reuse memory freed by the
+        // previous one.
         bed.restart_proxy(&name).await?;
         let slow = slow_reader::measure(args, &bed.targets[place])
             .await
-            .with_context(|| format!("a slow reader of {name}"))?;
+            .with_context(|| format!("measuring a slow reader on {name}"))?;
         eprintln!("{name}: {slow:?}");
         bed.restart_proxy(&name).await?;
         let (before, after) = idle_connections(args, &bed.targets[place])
             .await
-            .with_context(|| format!("idle connections to {name}"))?;
+            .with_context(|| format!("measuring idle connections on {name}"))?;
         eprintln!("{name}: {} connections, {before} KiB -> {after} KiB", args.connections);
         figures.push(Figures {
             target: name,
@@ -131,7 +132,7 @@ async fn measure(args: &Args) -> Result<Report> {
     Ok(Report { machine, figures })
 }
 
-/// The proxy's memory before and after the connections, in KiB.
+/// Returns the proxy's resident memory in KiB before and after opening the connections.
 async fn idle_connections(args: &Args, target: &Target) -> Result<(u64, u64)> {
     let pid = target.proxy_pid()?;
     drop(connect_all(args, target, WARM_UP_CONNECTIONS).await?);
@@ -140,7 +141,7 @@ async fn idle_connections(args: &Args, target: &Target) -> Result<(u64, u64)> {
     let mut idle = connect_all(args, target, args.connections).await?;
     tokio::time::sleep(REST).await;
     let after = processor::resident_kib(pid)?;
-    // They are there: some of them go on.
+    // Check that a sample of the connections still works.
     for conn in idle.iter_mut().step_by(100) {
         point_select(conn, 1).await?;
     }

@@ -1,6 +1,6 @@
-//! Benchmarks of Shardline: of its parts in `benches/`, of the whole beside its peers in the
-//! verbs of `shardline-bench`. What the former share is here: the catalog of a sysbench
-//! cluster.
+//! Shardline benchmarks: microbenchmarks, and the `shardline-bench` subcommands, which compare a
+//! whole cluster with its peers. This module holds the sysbench catalog that the microbenchmarks
+//! share.
 
 pub mod budget;
 pub mod idle;
@@ -20,10 +20,10 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// A catalog of `shards` shards and `tables` tables `sbtest.sbtest1` ..., spread by hash of `id`.
+/// Builds a catalog with `tables` tables `sbtest.sbtest1` ..., hash-sharded by `id`.
 ///
 /// # Errors
-/// The model refuses a change (it has limits on shards and tables).
+/// `shards` or `tables` is outside the catalog's limits.
 pub fn sysbench_catalog(shards: u16, tables: u32) -> anyhow::Result<Arc<Catalog>> {
     let mut catalog = Catalog::default();
     for number in 1..=shards {

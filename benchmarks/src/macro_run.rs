@@ -1,4 +1,4 @@
-//! The macro benchmark: the same sysbench scripts against every target, in turns.
+//! The macro benchmark: runs the same sysbench scripts against every target, interleaved.
 
 pub mod histogram;
 pub mod limits;
@@ -29,60 +29,59 @@ use std::{
 use sysbench::{Outcome, Run};
 use workload::{Scripts, Workload};
 
-/// Rows of the table for statements over all rows.
+/// Rows in the table that the full-scan workloads read.
 const SCATTER_ROWS: u32 = 300_000;
-/// The longest wait for servers to be done with earlier work.
+/// Maximum wait for the servers to finish background work from the previous run.
 const SETTLE_MAX: Duration = Duration::from_secs(2);
-/// How often that is looked at.
+/// Polling interval of that wait.
 const SETTLE_STEP: Duration = Duration::from_millis(100);
-/// The exit code of results that do not hold a limit.
+/// Exit code when a result misses its limit.
 const LIMIT_MISSED: u8 = 2;
-/// What a short run takes.
+/// Workloads and table sizes of `--smoke`.
 const SMOKE_WORKLOADS: &[&str] = &["point-prepared", "keyed-rw-text", "insert", "scatter-count"];
 const SMOKE_TABLE_ROWS: u32 = 10_000;
 const SMOKE_SCATTER_ROWS: u32 = 30_000;
 
-/// What is measured.
+/// Options of the macro benchmark
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Workloads by name, or by the beginning of their names [default: all]
+    /// Workloads to run, by name or name prefix [default: all]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub workloads: Vec<String>,
-    /// Clients at once [default: each workload's own numbers]
+    /// Numbers of concurrent clients [default: depends on the workload]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: Vec<u32>,
-    /// What is measured
+    /// Targets to measure
     #[arg(long, value_delimiter = ',', value_name = "NAMES", default_values = USUAL)]
     pub targets: Vec<String>,
-    /// One more target, already running: name=host:port; tables are made in its database
-    /// shardline_bench
+    /// Add a running target, as name=host:port; tables are created in its database shardline_bench
     #[arg(long, value_name = "PEER")]
     pub peer: Vec<Foreign>,
-    /// Who clients of peers are: user:password
+    /// Credentials for --peer targets, as user:password
     #[arg(long, value_name = "LOGIN", default_value = "root:")]
     pub peer_login: String,
-    /// Seconds of one run
+    /// Duration of each run, in seconds
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     pub seconds: u64,
-    /// Runs of each cell; the median counts
+    /// Runs per workload, client count and target; the median is reported
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     pub repetitions: u32,
-    /// Rows of a table
+    /// Number of rows per table
     #[arg(long, default_value_t = 100_000, value_name = "ROWS", value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub table_rows: u32,
-    /// A short run with few cells: fails when a target does not answer
+    /// Run a short test with few workloads; fail if a target returns no results
     #[arg(long)]
     pub smoke: bool,
-    /// Hold the results against the limits; ends with 2 when one is missed
+    /// Check the results against their limits; exit with status 2 if one is missed
     #[arg(long)]
     pub check: bool,
-    /// Folder for macro.md, macro.json and the plots [default: none are written]
+    /// Write macro.md, macro.json and the plots to this directory [default: write no files]
     #[arg(long, value_name = "FOLDER")]
     pub results: Option<PathBuf>,
 }
 
 impl Args {
-    /// What a short run does instead.
+    /// Applies the overrides of `--smoke`.
     fn shortened(self) -> Self {
         if !self.smoke {
             return self;
@@ -98,10 +97,10 @@ impl Args {
     }
 }
 
-/// Measures and reports.
+/// Runs the benchmark and prints the report.
 ///
 /// # Errors
-/// A program is missing, a process does not start or a run does not end.
+/// A binary is missing, a process does not start, or a run times out.
 pub fn run(args: Args) -> Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let args = args.shortened();
@@ -122,17 +121,17 @@ pub fn run(args: Args) -> Result<ExitCode> {
     Ok(if missed { ExitCode::from(LIMIT_MISSED) } else { ExitCode::SUCCESS })
 }
 
-/// A short run has no limits, but every target must answer with figures.
+/// Checks that every target produced results. A smoke run has no performance limits.
 fn all_answered(results: &Results) -> Result<()> {
     for record in &results.records {
         let place = format!("{} {} {}", record.workload, record.clients, record.target);
         match &record.outcome {
             Outcome::Refused(text) => anyhow::bail!("{place}: {text}"),
             Outcome::Measured(sample) => {
-                // Processor time comes in ticks: in one second some have none.
-                ensure!(sample.p50_us > 0.0, "{place}: no figures");
+                // CPU time is counted in ticks, so some processes show none in 1 s.
+                ensure!(sample.p50_us > 0.0, "{place}: no latency was recorded");
                 let proxied = record.target != "direct";
-                ensure!(!proxied || sample.proxy_us > Some(0.0), "{place}: no processor time");
+                ensure!(!proxied || sample.proxy_us > Some(0.0), "{place}: no proxy CPU time");
             }
         }
     }
@@ -146,7 +145,7 @@ async fn measure(args: &Args) -> Result<Results> {
         if args.workloads.is_empty() { vec![String::new()] } else { args.workloads.clone() };
     let workloads = workload::find(&workloads)?;
     let mut bed = Bed::start(&args.targets).await?;
-    let (user, password) = args.peer_login.split_once(':').context("a login is user:password")?;
+    let (user, password) = args.peer_login.split_once(':').context("expected user:password")?;
     for peer in &args.peer {
         bed.add_foreign(peer, user, password);
     }
@@ -170,15 +169,14 @@ async fn measure(args: &Args) -> Result<Results> {
             bench.cells(workload, *clients, &mut results.records).await?;
         }
         if let Some(folder) = &args.results {
-            // What comes may take long.
+            // Save partial results: the remaining workloads may take a long time.
             output::write(&results, folder)?;
         }
     }
-    eprintln!("measured after {:.1} s", begun.elapsed().as_secs_f32());
+    eprintln!("finished after {:.1} s", begun.elapsed().as_secs_f32());
     Ok(results)
 }
 
-/// What all runs share.
 struct Bench<'a> {
     args: &'a Args,
     bed: Bed,
@@ -186,7 +184,7 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    /// One workload with one number of clients on all targets, in turns.
+    /// Runs one workload with one client count on all targets, interleaved.
     async fn cells(
         &self,
         workload: &Workload,
@@ -201,7 +199,7 @@ impl Bench<'_> {
                 }
                 let outcome = self.run(target, workload, clients).await;
                 let outcome = match outcome {
-                    // One cell is not worth the others.
+                    // One failed cell must not discard the results of the others.
                     Err(error) if !self.args.smoke => {
                         eprintln!("{} {clients} {}: {error:#}", workload.name, target.name);
                         continue;
@@ -242,7 +240,7 @@ impl Bench<'_> {
         Ok(outcome)
     }
 
-    /// Waits until the servers have nothing left to do: purge, flushes.
+    /// Waits until the servers finish background work, such as purge and flushing.
     async fn settle(&self) -> Result<()> {
         let targets = self.bed.targets.iter();
         let pids: BTreeSet<u32> =

@@ -1,5 +1,5 @@
-//! `shardline-bench`: benchmarks of whole processes. Each verb has a module with its
-//! arguments and a `run`.
+//! `shardline-bench`: benchmarks of whole processes. Each subcommand has a module with its
+//! arguments and a `run` function.
 
 use clap::{Parser, Subcommand};
 use shardline_benchmarks::{budget, idle, macro_run, moves, peers, scaling, scatter, transactions};
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Measures Shardline beside its peers, on this machine
+/// Benchmark Shardline against its peers on this machine
 #[derive(Debug, Parser)]
 #[command(name = "shardline-bench", version)]
 struct Cli {
@@ -19,22 +19,22 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Run sysbench against every target, in turns, and report
+    /// Run sysbench against every target, interleaved, and print a report
     Run(macro_run::Args),
-    /// Memory of the proxy with idle connections, and with one slow reader of a large result
+    /// Measure proxy memory with idle connections and with a slow reader of a large result
     Idle(idle::Args),
-    /// Reads over three shards beside one server and Spider
+    /// Compare queries on three shards with a single server and with Spider
     Scatter(scatter::Args),
-    /// Relay one TCP port to another: the floor that every proxy is held against
+    /// Relay one TCP port to another, as the baseline for proxy overhead
     #[command(hide = true)]
     Relay(peers::relay::Args),
-    /// Compare the instructions of the hot paths with their recorded budgets
+    /// Compare the instruction counts of the hot paths with their recorded budgets
     Budget(budget::Args),
-    /// Writes and the cost of a query, as shards, tables and plans grow
+    /// Measure write throughput and query cost as shards, tables and plans increase
     Scaling(scaling::Args),
-    /// What transactions over several shards cost, and what the lock check costs others
+    /// Measure the cost of distributed transactions, and of their lock check on other writes
     Transactions(transactions::Args),
-    /// Rows that change their shard: the speed of their copy, and what clients feel of it
+    /// Measure the copy speed of data moves and their effect on client latency
     Moves(moves::Args),
 }
 

@@ -1,5 +1,5 @@
-//! What rows on the move cost: their copy beside `mariadb-dump | mariadb` of the same rows, and what clients at
-//! half of what the cluster can do feel of the copy and of each change of owners.
+//! Benchmarks data moves: copy speed compared with `mariadb-dump | mariadb`, and client latency at
+//! 50% of peak throughput during the copy and during each cutover.
 
 mod bed;
 mod clients;
@@ -11,38 +11,38 @@ use clients::Clients;
 use report::Report;
 use std::{path::PathBuf, time::Duration};
 
-/// What is measured.
+/// Options of the data move benchmark
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Rows of the table; half of them move.
+    /// Number of rows in the table; half of them move
     #[arg(long, default_value_t = 400_000)]
     pub rows: u32,
-    /// Copies, dumps in turns with them.
+    /// Number of copies, each alternating with a dump
     #[arg(long, default_value_t = 3)]
     pub turns: usize,
-    /// Changes of owners, there and back in turns.
+    /// Number of cutovers, alternating between forward and rollback
     #[arg(long, default_value_t = 20)]
     pub switches: usize,
-    /// Clients at once.
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 8)]
     pub clients: usize,
-    /// Few of everything, to see that it still answers.
+    /// Run a short test that only checks that the benchmark works
     #[arg(long)]
     pub smoke: bool,
-    /// Write `moves.md` and `moves.json` into this folder.
+    /// Write `moves.md` and `moves.json` to this directory
     #[arg(long)]
     pub results: Option<PathBuf>,
 }
 
-/// Slots of each change of owners.
+/// Slots moved by each cutover.
 const SLOTS: u16 = 128;
-/// How long clients are heard before anything moves.
+/// Duration of the baseline latency measurement before the move.
 const CALM: Duration = Duration::from_secs(6);
 
-/// Measures and prints a Markdown table.
+/// Runs the benchmark and prints a Markdown report.
 ///
 /// # Errors
-/// A server does not start, a job or a client's statement fails, or the figures cannot be written.
+/// A server does not start, a job or a statement fails, or the results cannot be written.
 pub fn run(args: Args) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting a runtime")?;
     let args = match args.smoke {
@@ -53,7 +53,10 @@ pub fn run(args: Args) -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    ensure!(args.clients > 0 && args.turns > 0 && args.rows > 1_000, "there is nothing to measure");
+    ensure!(
+        args.clients > 0 && args.turns > 0 && args.rows > 1_000,
+        "--clients and --turns must be at least 1, and --rows must exceed 1000"
+    );
     let mut bed = Bed::start(args.rows).await?;
     let mut report = Report { clients: args.clients, ..Report::default() };
     for _ in 0..args.turns {

@@ -1,5 +1,5 @@
-//! What Shardline is compared with, each started as processes of its own on one machine:
-//! servers, the relay, HAProxy, Spider, and Shardline itself.
+//! The systems under comparison, each started as separate processes on one machine: plain servers,
+//! a TCP relay, HAProxy, Spider and Shardline.
 
 pub mod bed;
 pub mod data;

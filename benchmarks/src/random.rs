@@ -1,15 +1,15 @@
-//! Chance that is the same in every run.
+//! Deterministic pseudo-random numbers.
 
 /// A small generator (xorshift).
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// From a seed, which must not be 0.
+    /// Creates a generator. `seed` must not be 0.
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// In `0..end`.
+    /// Returns a number in `0..end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -17,7 +17,7 @@ impl Random {
         self.0 % end
     }
 
-    /// So many groups of eleven digits, as sysbench fills its text columns.
+    /// Appends `groups` groups of 11 digits, as in sysbench's string columns.
     pub(crate) fn digits(&mut self, groups: usize, text: &mut String) {
         for number in 0..groups {
             if number > 0 {

@@ -1,5 +1,5 @@
-//! How Shardline scales: how writes grow with shards whose own capacity is small and
-//! fixed, and what a query costs the proxy when there are more shards, tables or plans.
+//! Scaling benchmarks: write throughput by number of shards of small, fixed capacity, and proxy
+//! cost per query by number of shards, tables and plans.
 
 mod client;
 mod cost;
@@ -14,40 +14,40 @@ use anyhow::{Result, bail};
 use report::Results;
 use std::path::PathBuf;
 
-/// Writes at 1, 2, 3 and 6 shards, and processor time against shards, tables and plans
+/// Measure writes on 1, 2, 3 and 6 shards, and CPU time by shards, tables and plans
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Two shards for two seconds each: fails when writes do not grow
+    /// Run 2 s tests on one and two shards; fail if write throughput does not scale
     #[arg(long)]
     pub smoke: bool,
-    /// What to measure; results of other parts stay as they are [default: all]
+    /// Parts to measure; saved results of other parts are kept [default: all]
     #[arg(long, value_delimiter = ',', value_name = "PARTS")]
     pub part: Vec<Part>,
-    /// Seconds of one measurement
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..=600))]
     pub seconds: u64,
-    /// How often each measurement is repeated; the median counts
+    /// Repetitions of each measurement; the median is reported
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     pub repetitions: u64,
-    /// Folder of scaling.md, scaling.json and the plots
+    /// Directory for scaling.md, scaling.json and the plots
     #[arg(long, default_value = "benchmarks/results", value_name = "FOLDER")]
     pub results: PathBuf,
 }
 
-/// One part of the measurements.
+/// A separately runnable part of the scaling benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
-    /// Writes per second; each sync of a redo log takes 5 ms more
+    /// Write throughput with 5 ms added to each redo log sync
     Latency,
-    /// Writes per second; redo logs take 320,000 bytes per second
+    /// Write throughput with the redo log limited to 320,000 bytes/s
     Bandwidth,
-    /// Nanoseconds of the router alone
+    /// Time per statement in the router alone
     Router,
-    /// Processor time of the proxy against shards
+    /// Proxy CPU time by number of shards
     Shards,
-    /// Processor time of the proxy against tables
+    /// Proxy CPU time by number of tables
     Tables,
-    /// Processor time of the proxy against cached plans
+    /// Proxy CPU time by number of cached plans
     Plans,
 }
 
@@ -56,17 +56,17 @@ impl Part {
         [Part::Latency, Part::Bandwidth, Part::Router, Part::Shards, Part::Tables, Part::Plans];
 }
 
-/// How long and how often something is measured.
+/// Duration and repetition count of a measurement.
 #[derive(Clone, Copy, Debug)]
 struct Effort {
     seconds: u64,
     repetitions: u64,
 }
 
-/// Measures and writes the report.
+/// Runs the benchmark and writes the report.
 ///
 /// # Errors
-/// Something cannot be started or measured, or the smoke run shows no growth.
+/// A process or measurement fails, or the smoke run does not scale.
 pub fn run(args: Args) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     if args.smoke { runtime.block_on(smoke()) } else { runtime.block_on(measure(&args)) }
@@ -92,7 +92,7 @@ async fn measure(args: &Args) -> Result<()> {
             Part::Tables => results.set_proxy(cost::against_tables(effort).await?),
             Part::Plans => results.set_proxy(cost::against_plans(effort).await?),
         }
-        // Written after each part: a later one that fails takes nothing with it.
+        // Save after each part, so that a later failure loses no results.
         results.write(&args.results)?;
     }
     print!("{}", Results::read(&args.results)?.markdown());
@@ -105,15 +105,15 @@ async fn smoke() -> Result<()> {
     for rate in growth.rates.iter().filter(|rate| rate.shards > 1) {
         let times = growth.of_one_shard(rate);
         let (name, shards) = (&rate.workload, rate.shards);
-        println!("{name} at {shards} shards: {:.0}/s, {times:.2} times one", rate.per_second);
+        println!("{name} on {shards} shards: {:.0}/s, speedup {times:.2}x", rate.per_second);
         if times <= 1.5 {
-            bail!("{name} at {shards} shards is only {times:.2} times that of one");
+            bail!("{name} on {shards} shards reached only {times:.2}x the single-shard rate");
         }
     }
     Ok(())
 }
 
-/// The middle one; the lower of the two middle ones of an even number.
+/// Returns the median; for an even count, the lower of the two middle values.
 fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

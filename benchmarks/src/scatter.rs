@@ -1,5 +1,5 @@
-//! Reads over three servers, in milliseconds: one server with all the rows, MariaDB's Spider
-//! and Shardline, statement by statement in turns, on the same rows.
+//! Compares cross-shard query latency on three servers, through Shardline and MariaDB's Spider,
+//! with a single server that has the same rows. The runs are interleaved.
 
 mod bed;
 mod report;
@@ -13,36 +13,36 @@ use report::Report;
 use statement::{STATEMENTS, Statement};
 use std::{path::PathBuf, time::Instant};
 
-/// Runs before a statement's times count.
+/// Initial runs of each statement that are discarded.
 const WARM_UP_RUNS: usize = 3;
 
-/// What is measured.
+/// Options of the scatter benchmark
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Rows of the table.
+    /// Number of rows in the table
     #[arg(long, default_value_t = 300_000)]
     pub rows: u32,
-    /// Runs of each statement on each peer.
+    /// Number of runs of each statement on each peer
     #[arg(long, default_value_t = 20)]
     pub runs: usize,
-    /// Only statements whose name holds this.
+    /// Run only the statements whose name contains this text
     #[arg(long)]
     pub only: Option<String>,
-    /// Only peers whose name holds this.
+    /// Measure only the peers whose name contains this text
     #[arg(long)]
     pub peer: Option<String>,
-    /// Write the figures as JSON here too.
+    /// Also write the results as JSON to this file
     #[arg(long)]
     pub json: Option<PathBuf>,
-    /// Run this program, with the proxy's process id, beside the measured runs: a profiler.
+    /// Run this profiler during the measurement, with the proxy's process id as its argument
     #[arg(long)]
     pub beside: Option<PathBuf>,
 }
 
-/// Measures and prints a Markdown table.
+/// Runs the benchmark and prints a Markdown table.
 ///
 /// # Errors
-/// A server does not start, the peers' answers differ, or the figures cannot be written.
+/// A server does not start, the peers return different rows, or the results cannot be written.
 pub fn run(args: Args) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting a runtime")?;
     runtime.block_on(measure(&args))
@@ -56,10 +56,10 @@ async fn measure(args: &Args) -> Result<()> {
             peers.push((name, conn));
         }
     }
-    ensure!(!peers.is_empty(), "no peer has that name");
+    ensure!(!peers.is_empty(), "no peer matches --peer");
     let wanted = |s: &&Statement| args.only.as_ref().is_none_or(|only| s.name.contains(only));
     let statements: Vec<&Statement> = STATEMENTS.iter().filter(wanted).collect();
-    ensure!(!statements.is_empty(), "no statement has that name");
+    ensure!(!statements.is_empty(), "no statement matches --only");
     let mut able = Vec::new();
     for statement in &statements {
         able.push(check(&mut peers, statement).await?);
@@ -100,8 +100,8 @@ async fn measure(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// All peers that answer must give the same rows, or their times mean nothing. Returns which
-/// do; one that refuses the statement is named.
+/// Checks that the peers return the same rows, without which their times are not comparable.
+/// Returns which peers support the statement, and logs those that do not.
 async fn check(peers: &mut [(&'static str, Conn)], statement: &Statement) -> Result<Vec<bool>> {
     let mut first: Option<Vec<Vec<String>>> = None;
     let mut able = Vec::with_capacity(peers.len());
@@ -109,13 +109,13 @@ async fn check(peers: &mut [(&'static str, Conn)], statement: &Statement) -> Res
         let rows = match shardline_tests::sql::rows(conn, statement.sql).await {
             Ok(rows) => rows,
             Err(error) => {
-                eprintln!("{name} does not answer {}: {error:#}", statement.name);
+                eprintln!("{name} failed to run {}: {error:#}", statement.name);
                 able.push(false);
                 continue;
             }
         };
         let same = first.get_or_insert_with(|| rows.clone()) == &rows;
-        ensure!(same, "{name} answers {} differently", statement.name);
+        ensure!(same, "{name} returned different rows for {}", statement.name);
         able.push(true);
     }
     Ok(able)

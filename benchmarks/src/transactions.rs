@@ -1,6 +1,6 @@
-//! What transactions over several shards cost: a transfer between two shards beside the same
-//! statements on one, XA on the same servers, and single writes with the guard off and on. The
-//! cases take turns in one run, so that their ratios mean something on a machine that is shared.
+//! Benchmarks distributed transactions: a two-shard transfer, the same statements on one shard, XA
+//! on the same servers, and single writes with the guard off and on. The cases are interleaved, so
+//! that their ratios are meaningful on a shared machine.
 
 mod bed;
 mod report;
@@ -13,34 +13,34 @@ use std::{path::PathBuf, time::Duration};
 pub use work::Case;
 use work::Worker;
 
-/// What is measured.
+/// Options of the transaction benchmark
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Clients at once.
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 8)]
     pub clients: usize,
-    /// Seconds of each case in each turn.
+    /// Duration of each case in each round, in seconds
     #[arg(long, default_value_t = 4)]
     pub seconds: u64,
-    /// Turns.
+    /// Number of rounds
     #[arg(long, default_value_t = 5)]
     pub turns: usize,
-    /// One short turn, to see that everything still answers.
+    /// Run one short round that only checks that the benchmark works
     #[arg(long)]
     pub smoke: bool,
-    /// Only these cases, for a profile; ratios to the others are missing then.
+    /// Run only these cases, e.g. for profiling; ratios to other cases are unavailable
     #[arg(long, value_enum)]
     pub only: Vec<Case>,
-    /// Write `transactions.md` and `transactions.json` into this folder.
+    /// Write `transactions.md` and `transactions.json` to this directory
     #[arg(long)]
     pub results: Option<PathBuf>,
 }
 
-/// Measures and prints a Markdown table.
+/// Runs the benchmark and prints a Markdown report.
 ///
 /// # Errors
-/// A server does not start, a statement fails other than by a lost lock, or the figures cannot
-/// be written.
+/// A server does not start, a statement fails with anything but a deadlock or lock wait timeout, or
+/// the results cannot be written.
 pub fn run(args: Args) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("starting a runtime")?;
     runtime.block_on(measure(&args))
@@ -51,7 +51,7 @@ async fn measure(args: &Args) -> Result<()> {
         true => (1, Duration::from_millis(500)),
         false => (args.turns, Duration::from_secs(args.seconds)),
     };
-    ensure!(args.clients > 0 && turns > 0, "there must be a client and a turn");
+    ensure!(args.clients > 0 && turns > 0, "--clients and --turns must be at least 1");
     let bed = Bed::start().await?;
     let mut workers = Vec::new();
     for number in 0..args.clients {
@@ -61,7 +61,7 @@ async fn measure(args: &Args) -> Result<()> {
     let cases = if args.only.is_empty() { Case::ALL.as_slice() } else { &args.only };
     for turn in 0..=turns {
         for case in cases.iter().copied() {
-            // The first turn warms up.
+            // The first round is a warm-up.
             let time = if turn == 0 { time / 4 } else { time };
             let running = workers.drain(..).map(|worker| tokio::spawn(worker.run(case, time)));
             let mut latencies = Vec::new();
@@ -72,7 +72,7 @@ async fn measure(args: &Args) -> Result<()> {
                 workers.push(worker);
                 latencies.extend(taken);
             }
-            ensure!(!latencies.is_empty(), "nothing was done in {}", case.name());
+            ensure!(!latencies.is_empty(), "no transaction completed in case '{}'", case.name());
             if turn > 0 {
                 report.add(case, time, latencies, bed.used()?.since(before));
             }

@@ -1,5 +1,5 @@
-//! What routing allocates once a statement is in the plan cache: nothing for a statement
-//! that one shard answers. Counted by an allocator that counts this thread's calls.
+//! Checks that routing a cached single-shard statement does not allocate. A counting allocator
+//! records the allocations of the test's thread.
 
 use allocation_counter::measure;
 use shardline_benchmarks::budget::routing::{
@@ -8,12 +8,12 @@ use shardline_benchmarks::budget::routing::{
 use shardline_model::key::Literal;
 use shardline_router::plan::Plan;
 
-/// Executions that warm the cache and the session's buffers, and that are counted.
+/// Number of warm-up executions, and also of counted executions.
 const ROUNDS: u64 = 100;
-/// The most of a sysbench range statement: 49, for DISTINCT with ORDER BY.
+/// Limit for the sysbench range statements. The worst, DISTINCT with ORDER BY, needs 49.
 const SCATTER_ALLOCATIONS_MAX: u64 = 60;
 
-/// Allocations of one execution of a statement that is in the cache.
+/// Counts the allocations per execution of a cached statement.
 fn allocations(sql: &str, params: Option<&[Literal<'_>]>) -> (u64, Plan) {
     let mut session = Session::new().expect("the catalog is within the limits");
     let mut plan = session.route(sql, params).expect("the statement is routed");
@@ -59,8 +59,8 @@ fn a_prepared_hit_for_one_shard_allocates_nothing() {
     }
 }
 
-/// A scatter makes a text for each shard and says why it is one: some allocations, and
-/// no more of them than now.
+/// A scatter plan allocates SQL text for each shard and the reason for scattering. This test keeps
+/// that count from growing.
 #[test]
 fn a_hit_for_several_shards_allocates_little() {
     for sql in RANGES {

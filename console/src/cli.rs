@@ -1,4 +1,4 @@
-//! The command line: `shardline <verb>`. Every flag has a `SHARDLINE_*` variable.
+//! The command line, `shardline <command>`. Every flag has a `SHARDLINE_*` environment variable.
 
 pub mod access_arguments;
 pub mod alarm_arguments;
@@ -54,7 +54,7 @@ use std::{
     process::{self, ExitCode},
 };
 
-/// Runs the program with its arguments and gives its exit code.
+/// Runs the command given by `arguments` and returns the process exit code.
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     if arguments.get(1).is_some_and(|verb| verb == shardline_local::child::EXEC_VERB) {
         return exec_child(&arguments[2..]);
@@ -62,7 +62,7 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help and version come as errors too, but end well.
+            // clap reports `--help` and `--version` as errors, but they exit with 0.
             let code = if error.use_stderr() { Reason::Usage.code() } else { 0 };
             return match error.print() {
                 Ok(()) => ExitCode::from(code),
@@ -79,12 +79,12 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
     }
 }
 
-/// Ends the process quietly when nobody reads its output any more: `shardline status | head`.
+/// Makes the process exit quietly when its output pipe closes, as in `shardline status | head`.
 fn end_with_the_reader() {
     let usual = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         let text = info.payload_as_str().unwrap_or_default();
-        // Of println!, or of a library's own writing.
+        // The panic comes from `println!` or from a library that writes output itself.
         if text.starts_with("failed") && text.contains("Broken pipe") {
             process::exit(0);
         }
@@ -139,30 +139,31 @@ fn run(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// `exec-child PARENT PROGRAM ARGUMENT...`: see [`shardline_local::child`].
+/// Runs `exec-child PARENT PROGRAM ARGUMENT...`; see [`shardline_local::child`].
 fn exec_child(arguments: &[OsString]) -> ExitCode {
     let parent = arguments.first().and_then(|pid| pid.to_str()?.parse().ok());
     let (Some(parent), Some(program)) = (parent, arguments.get(1)) else {
-        return Failure::new(Reason::Usage, "exec-child is for shardline's own use").report();
+        return Failure::new(Reason::Usage, "exec-child is for Shardline's internal use only")
+            .report();
     };
     let program = Path::new(program);
     let error = shardline_local::child::become_child(parent, program, &arguments[2..]);
     Failure::new(Reason::Failed, format!("cannot run {}: {error}", program.display())).report()
 }
 
-/// Sets up logs and metrics of a process that runs for long.
+/// Sets up logging and metrics for a long-running process.
 fn telemetry(log: &LogArguments) -> Result<Telemetry, Failure> {
     TelemetryConfig { format: log.log_format, filter: log.log.clone() }
         .build()
         .map_err(|error| Failure::new(Reason::Usage, shardline_base::chain(&error)))
 }
 
-/// A runtime with `workers` threads named `name`.
+/// Builds a Tokio runtime with `workers` threads named `name`.
 fn runtime(name: &'static str, workers: usize) -> Result<tokio::runtime::Runtime, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(workers)
         .thread_name(name)
-        // The API plans statements too.
+        // The API also plans statements, which needs the router's stack size.
         .thread_stack_size(shardline_router::STACK_BYTES)
         .enable_all()
         .build()

@@ -1,9 +1,8 @@
-//! A cluster on several machines: `shardline cluster deploy` and its kin.
+//! Multi-host deployment: `shardline cluster check`, `deploy`, `upgrade` and `rollback`.
 //!
-//! `layout` says what runs where, from `cluster.yaml` alone. `plan` is what one host is told. The operator's side
-//! goes through `ssh` (`remote`), step by step (`rollout`). The host's side is this same program, run there as
-//! `shardline host ...`: it looks at its machine (`facts`), writes files (`files`, `units`) and asks systemd to
-//! start and restart what they say (`host`).
+//! The operator's side derives a plan for each host from `cluster.yaml` and applies the plans step
+//! by step over SSH. The host's side is the same binary, run as `shardline host ...`: it gathers
+//! facts, writes files and systemd units, and asks systemd to start or restart them.
 
 pub mod layout;
 pub mod plan;

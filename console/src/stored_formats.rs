@@ -1,5 +1,5 @@
-//! The console's stored formats: their layouts are frozen for each version, files of the released
-//! build read with the same content, and files of a later version are refused as newer.
+//! Tests of stored formats: layouts are frozen per version, files from the released build are read
+//! without loss, and files from a later version are rejected as newer.
 
 use crate::{
     cli::{configuration as config_plan, rebalance as rebalance_plan},
@@ -92,7 +92,7 @@ fn the_released_cluster_file_reads_whole() {
     assert_eq!(file.limits.shard_connections_max, Some(32));
 }
 
-/// Writes what a release with format 99 might: nothing else in it is what this build expects.
+/// Writes a file with format version 99 and contents that this build cannot parse.
 fn from_the_future(path: &Path) {
     fs::write(path, json!({"format": 99, "version": 99, "shards": "all"}).to_string())
         .expect("written");

@@ -1,6 +1,6 @@
-//! Output for people. These macros replace the standard ones throughout the crate, so that a name
-//! with control characters in it cannot move the cursor or change the terminal. Code that writes
-//! escape sequences or data on purpose calls the `std::` macros.
+//! Terminal-safe output. These macros shadow the standard ones throughout the crate, so that a name
+//! containing control characters cannot move the cursor or alter the terminal. Code that writes
+//! escape sequences or raw data on purpose calls the `std::` macros.
 
 use shardline_admin::terminal::escaped;
 use std::io::Write;
@@ -23,7 +23,7 @@ macro_rules! eprintln {
     ($($text:tt)+) => { std::eprintln!("{}", shardline_admin::terminal::escaped(&format!($($text)+))) };
 }
 
-/// Prints a line for a process that must keep running when its output is closed: `up | head -1`.
+/// Prints a line and ignores write errors, for processes that must survive `up | head -1`.
 pub(crate) fn announce(line: &str) {
     writeln!(std::io::stdout(), "{}", escaped(line)).ok();
 }

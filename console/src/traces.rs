@@ -1,5 +1,5 @@
-//! Takes the statements of traces to a collector, in OpenTelemetry's own form: OTLP over HTTP, as JSON. A statement is a
-//! span below its client's, and each shard one below the statement.
+//! Exports traced statements to an OpenTelemetry collector as OTLP JSON over HTTP. Each statement
+//! is a child span of the client's span, with one child span per shard.
 
 use serde_json::{Value, json};
 use shardline_admin::secret;
@@ -11,23 +11,23 @@ use shardline_proxy::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// Between two requests.
+/// Interval between exports.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long one may take.
+/// Timeout of one export request.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
-/// Where a collector takes them.
+/// The collector's OTLP path for traces.
 const PATH: &str = "/v1/traces";
-/// Kinds of spans: who serves, who asks.
+/// OTLP span kinds.
 const SERVER: u8 = 2;
 const CLIENT: u8 = 3;
 
-/// Sends what there is every second, until it is told to stop. What a collector does not take is lost.
+/// Exports pending spans every second until shutdown. Spans that fail to export are dropped.
 pub(crate) async fn send(collector: String, inside: Inside, meta: Arc<MetaClient>, stop: Shutdown) {
     let url = format!("{}{PATH}", collector.trim_end_matches('/'));
     let client = shardline_admin::http::client(REQUEST_MAX);
     let client = match client {
         Ok(client) => client,
-        Err(error) => return tracing::error!(error, "no traces are sent"),
+        Err(error) => return tracing::error!(error, "trace export is disabled"),
     };
     let mut fails = false;
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
@@ -45,9 +45,12 @@ pub(crate) async fn send(collector: String, inside: Inside, meta: Arc<MetaClient
             Ok(_) => fails = false,
             Err(error) if !fails => {
                 fails = true;
-                // What stands in an address may be secret.
+                // The URL may contain credentials.
                 let error = chain(&error.without_url());
-                tracing::warn!(error, "the collector of settings.traces_to takes no traces");
+                tracing::warn!(
+                    error,
+                    "cannot export traces to the collector in settings.traces_to"
+                );
             }
             Err(_) => {}
         }

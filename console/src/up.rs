@@ -1,4 +1,4 @@
-//! `shardline up`: a whole cluster on this machine in one process, its servers beside it.
+//! `shardline up`: a whole cluster in one local process, with database servers as its children.
 
 pub mod cluster;
 pub mod detach;

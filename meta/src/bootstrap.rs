@@ -1,6 +1,6 @@
-//! The first start of a node with an empty disk. In a new cluster the member with the lowest id initialises it. In
-//! one that has a history this node has lost what it once acknowledged, or is new: it has no say until it has
-//! heard all of it again.
+//! Startup of a node with an empty data directory. In a new cluster, the member with the lowest id
+//! initializes Raft. In an existing cluster, the node is new or has lost entries that it once
+//! acknowledged, so it must not vote until it has caught up.
 
 use crate::{command::MetaRaft, config::Config, service::Context};
 use openraft::{BasicNode, Raft};
@@ -19,14 +19,14 @@ use std::{
 };
 use tokio_rustls::TlsConnector;
 
-/// For one member's answer.
+/// Timeout for one member's response.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
-/// Between two rounds of questions.
+/// Delay between polling rounds.
 const ASK_PAUSE: Duration = Duration::from_millis(50);
 
-/// Whether a node knows all that it may have acknowledged. Without it there are no votes of it: a majority of
-/// those who forgot could undo what was committed. A file says so while it has a part only, since it may be
-/// started again then.
+/// Tracks whether this node has every entry that it may have acknowledged. If not, it must not
+/// vote: a majority of such nodes could undo committed entries. A marker file preserves this state
+/// across a restart during catch-up.
 pub(crate) struct Memory {
     lost: AtomicBool,
     mark: PathBuf,
@@ -55,7 +55,7 @@ impl Memory {
     }
 }
 
-/// Brings an empty node to where it may vote: by a new cluster, or by all that the others have.
+/// Makes an empty node eligible to vote, by initializing a new cluster or by catching up.
 pub(crate) async fn begin(
     context: &Context,
     config: &Config,
@@ -64,7 +64,7 @@ pub(crate) async fn begin(
     if !context.memory.is_lost() {
         return Ok(());
     }
-    // Nor does it stand for election.
+    // The node must not stand for election either.
     context.raft.runtime_config().elect(false);
     let owed = loop {
         let others = config.members.iter().filter(|(id, _)| **id != config.node_id);
@@ -77,14 +77,14 @@ pub(crate) async fn begin(
     if owed > 0 {
         tracing::warn!(
             owed,
-            "this node is empty in a cluster that is not: it votes when it has everything"
+            "this node has no data but the cluster does; it will not vote until it has caught up"
         );
         let mut metrics = context.raft.metrics();
         let caught_up = metrics.wait_for(|now| now.last_applied.is_some_and(|at| at.index >= owed));
-        caught_up.await.map_err(|_| "raft has ended".to_owned())?;
-        tracing::info!("this node has everything, and votes");
+        caught_up.await.map_err(|_| "Raft has stopped".to_owned())?;
+        tracing::info!("this node has caught up and can vote");
     }
-    context.memory.regain().map_err(|error| format!("cannot note that it is complete: {error}"))?;
+    context.memory.regain().map_err(|error| format!("cannot remove the marker file: {error}"))?;
     context.raft.runtime_config().elect(true);
     let begun = context.raft.is_initialized().await.map_err(|error| error.to_string())?;
     match owed == 0 && config.is_lowest() && !begun {
@@ -93,18 +93,18 @@ pub(crate) async fn begin(
     }
 }
 
-/// The last log index that an empty node may have acknowledged, from what the other members say; 0 in a new
-/// cluster, None while too few have answered.
+/// Returns the last log index that an empty node may have acknowledged, based on the other members'
+/// status: 0 in a new cluster, `None` while too few have responded.
 fn owed(others: &[Option<ClusterStatus>]) -> Option<u64> {
     let answers = || others.iter().flatten();
     let history = |status: &ClusterStatus| status.last_log_index.unwrap_or(0);
-    // What was committed is on whoever leads.
+    // A confirmed leader has every committed entry.
     if let Some(leader) = answers().find(|status| status.confirmed) {
         return Some(history(leader).max(1));
     }
     let (members, answered) = (others.len() + 1, answers().count());
     let most = answers().map(history).max().unwrap_or(0);
-    // The first entry says who the members are, and nothing else.
+    // Entry 0 holds only the initial membership.
     let nothing = most == 0 && 2 * (answered + 1) > members;
     (nothing || answered == others.len()).then_some(most)
 }
@@ -115,11 +115,11 @@ async fn initialise(raft: &Raft<MetaRaft>, config: &Config) -> Result<(), String
         .iter()
         .map(|(&id, address)| (id, BasicNode { addr: address.clone() }))
         .collect();
-    tracing::info!(members = members.len(), "initialising a new metadata cluster");
+    tracing::info!(members = members.len(), "initializing a new metadata cluster");
     raft.initialize(members).await.map_err(|error| error.to_string())
 }
 
-/// A member's status; None when it does not answer (yet), which is normal at a first start.
+/// Fetches a member's status; `None` if it does not respond, which is normal at first startup.
 async fn ask(address: &str, tls: Option<&TlsConnector>) -> Option<ClusterStatus> {
     let mut frames = transport::connect(address, tls, Channel::Client, ASK_LIMIT).await.ok()?;
     let asking = async {

@@ -1,4 +1,4 @@
-//! What the Raft log holds and what its application answers.
+//! The commands in the Raft log, and the results of applying them.
 
 use serde::{Deserialize, Serialize};
 use shardline_meta_client::rpc::{
@@ -13,7 +13,7 @@ use shardline_model::{
 use std::{collections::BTreeSet, io::Cursor, sync::Arc};
 
 openraft::declare_raft_types!(
-    /// The types that Raft is used with here.
+    /// The openraft type configuration.
     pub(crate) MetaRaft:
         D = Command,
         R = Outcome,
@@ -25,25 +25,25 @@ openraft::declare_raft_types!(
         AsyncRuntime = openraft::TokioRuntime,
 );
 
-/// One entry of the log. What it does depends on the state and itself alone.
+/// A log entry. Its effect depends only on the entry and the current state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Command {
     /// Change the catalog, once for each request id.
     Change { request: RequestId, base: Epoch, change: Arc<Change> },
-    /// Give out sequence numbers.
+    /// Reserve sequence values.
     Reserve { table: TableId, count: u64, at_least: Option<u64> },
-    /// Give a proxy id, or say which one the instance has.
+    /// Grant a proxy id, or return the one that the instance already holds.
     GrantLease { instance: LeaseInstance, registration: ProxyRegistration },
-    /// The holder gives its id back.
+    /// Release a lease at its holder's request.
     ReleaseLease { proxy: ProxyId, instance: LeaseInstance },
-    /// The leader of `term` saw the lease run out. Void in an entry of another term: there
-    /// another leadership decides, which may have renewed the lease.
+    /// Expire a lease, as decided by the leader of `term`. Ignored in an entry of another term,
+    /// whose leader may have renewed the lease.
     ExpireLease { proxy: ProxyId, instance: LeaseInstance, term: u64 },
-    /// An ended incarnation is fenced on every shard.
+    /// Record that an ended incarnation is fenced on every shard.
     MarkFenced { incarnation: Incarnation, at_unix_s: u64 },
-    /// Nothing is left of a fenced incarnation.
+    /// Record that a fenced incarnation has been fully cleaned up.
     MarkSwept { incarnation: Incarnation },
-    /// Begin with the catalog of another service.
+    /// Bootstrap with another service's catalog.
     Plant { catalog: Arc<Catalog>, ended: BTreeSet<Incarnation> },
 }
 
@@ -52,28 +52,28 @@ shardline_meta_client::message!(Command);
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
-    /// The entry was not a command (a blank one or a membership).
+    /// The entry had no effect: it is blank, a membership change or a stale expiry.
     Nothing,
-    /// The change made this epoch, now or earlier.
+    /// The change created this epoch, in this or an earlier attempt.
     Changed { epoch: Epoch, applied: Applied },
     /// The change is not valid.
     Rejected(Rejection),
-    /// The request is too old to be told from one that was applied.
+    /// The request is too old to determine whether it was already applied.
     Forgotten { epoch: Epoch },
-    /// The numbers `first..end`.
+    /// The values `first..end` are reserved.
     Reserved { first: u64, end: u64 },
-    /// No numbers.
+    /// The reservation was refused.
     ReserveRefused(ReserveRefusal),
-    /// The instance holds this id, in this life, since now or before; the catalog's epoch.
+    /// The instance holds this new or existing lease. `epoch` is the catalog's epoch.
     LeaseHeld { proxy: ProxyId, incarnation: Incarnation, epoch: Epoch },
-    /// The instance does not hold the id any more.
+    /// The instance does not hold the lease after this entry.
     LeaseEnded,
-    /// No lease.
+    /// The lease was refused.
     LeaseRefused(LeaseRefusal),
     /// The incarnation is marked, now or earlier.
     Marked,
     /// The incarnation is not marked.
     MarkRefused(MarkRefusal),
-    /// The catalog is the planted one, of this epoch.
+    /// The bootstrap catalog is installed, at this epoch.
     Planted(Epoch),
 }

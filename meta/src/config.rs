@@ -1,40 +1,40 @@
-//! What a node is told, and the checks on it.
+//! Configuration of a metadata node, and its validation.
 
 use shardline_meta_client::TlsFiles;
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
-/// One node of the metadata service.
+/// Configuration of one metadata node.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This node's id, a key of `members`.
     pub node_id: u64,
-    /// Where to listen, for nodes and clients alike. Beyond the loopback only with `tls`.
+    /// Listen address for both nodes and clients. A non-loopback address requires `tls`.
     pub listen: SocketAddr,
-    /// Log and snapshot; made when missing. One node's alone.
+    /// Directory for the log and snapshot; created if missing. Must not be shared.
     pub data_dir: PathBuf,
-    /// The 1, 3 or 5 members that it knows of: where the others and the clients reach each, `HOST:PORT`.
+    /// The 1, 3 or 5 known members by id, each with the `HOST:PORT` that nodes and clients use.
     pub members: BTreeMap<u64, String>,
-    /// Mutual TLS for the port and for the ways to the other nodes.
+    /// Mutual TLS files, for the listener and for connections to other nodes.
     pub tls: Option<TlsFiles>,
-    /// Times.
+    /// Raft, lease and snapshot settings.
     pub timing: Timing,
 }
 
-/// Times of a node; the same on all nodes of a cluster.
+/// Raft, lease and snapshot settings. Must be the same on all nodes of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// A follower that hears nothing for a random time between this ...
+    /// Lower bound of the randomized election timeout, in milliseconds.
     pub election_timeout_min_ms: u64,
-    /// ... and this, in milliseconds, stands for election.
+    /// Upper bound of the randomized election timeout, in milliseconds.
     pub election_timeout_max_ms: u64,
-    /// The leader is heard from this often, in milliseconds.
+    /// Interval between leader heartbeats, in milliseconds.
     pub heartbeat_interval_ms: u64,
-    /// How long a proxy keeps its id without a renewal, in milliseconds. Also how long the
-    /// data plane goes on when the whole service is down.
+    /// Lease duration without a renewal, in milliseconds. This is also how long proxies keep
+    /// serving while the whole service is down.
     pub lease_ttl_ms: u64,
-    /// A snapshot is made after so many log entries.
+    /// Number of log entries between snapshots.
     pub snapshot_entries: u64,
-    /// So many entries before the snapshot are kept, for followers that are a little behind.
+    /// Number of log entries retained before the snapshot, for slightly lagging followers.
     pub kept_entries: u64,
 }
 
@@ -51,39 +51,39 @@ impl Default for Timing {
     }
 }
 
-/// What is wrong with a [`Config`].
+/// Why a [`Config`] is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Another number of members.
-    #[error("a metadata service has 1, 3 or 5 members, not {count}")]
+    /// The number of members is not 1, 3 or 5.
+    #[error("a metadata service must have 1, 3 or 5 members, not {count}")]
     Members {
-        /// How many.
+        /// The configured number of members.
         count: usize,
     },
     /// The node is not a member.
-    #[error("node {node_id} is not among the members")]
+    #[error("node {node_id} is not in the member list")]
     NotAMember {
-        /// The node.
+        /// This node's id.
         node_id: u64,
     },
-    /// Anyone on the network could rewrite the catalog.
+    /// A non-loopback listener without TLS would let anyone on the network rewrite the catalog.
     #[error(
         "refusing to listen on {listen} without TLS: use a loopback address or configure certificates"
     )]
     Open {
-        /// The address.
+        /// The configured listen address.
         listen: SocketAddr,
     },
-    /// Times that contradict each other.
+    /// The timing settings are inconsistent.
     #[error("{reason}")]
     Timing {
-        /// How.
+        /// The violated constraint.
         reason: &'static str,
     },
 }
 
 impl Config {
-    /// Checks what can be checked without touching disk or network.
+    /// Validates the settings without disk or network access.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let count = self.members.len();
         if ![1, 3, 5].contains(&count) {
@@ -98,15 +98,15 @@ impl Config {
         self.timing.check().map_err(|reason| ConfigError::Timing { reason })
     }
 
-    /// Whether this node is the one that starts a new cluster.
+    /// Whether this node has the lowest id, and therefore initializes a new cluster.
     pub(crate) fn is_lowest(&self) -> bool {
         self.members.keys().next() == Some(&self.node_id)
     }
 }
 
 impl Timing {
-    /// The default times, with elections scaled to another heartbeat interval. A follower must
-    /// answer within one interval, so it has to exceed the round trip and a disk write together.
+    /// Returns the defaults with election timeouts scaled to a heartbeat interval. A follower must
+    /// respond within one interval, so it must exceed a round trip plus a disk write.
     pub fn with_heartbeat(heartbeat_interval_ms: u64) -> Self {
         Self {
             heartbeat_interval_ms,
@@ -123,18 +123,18 @@ impl Timing {
             return Err("the election timeout must be at least two heartbeat intervals");
         }
         if self.election_timeout_max_ms <= self.election_timeout_min_ms {
-            return Err("the largest election timeout must be over the smallest");
+            return Err("the maximum election timeout must be greater than the minimum");
         }
         if self.lease_ttl_ms < self.election_timeout_max_ms {
-            return Err("a lease must outlast an election");
+            return Err("the lease duration must be at least the maximum election timeout");
         }
         if self.snapshot_entries == 0 {
-            return Err("a snapshot needs at least one log entry");
+            return Err("the snapshot interval must be at least 1 log entry");
         }
         Ok(())
     }
 
-    /// These times in Raft's own configuration.
+    /// Converts these settings to an openraft configuration.
     pub(crate) fn raft(&self) -> openraft::Config {
         openraft::Config {
             cluster_name: "shardline".to_owned(),

@@ -1,6 +1,6 @@
-//! What watchers are fed from: the newest catalog and the last changes, each encoded once
-//! for all subscribers. A subscriber is a position in this ring, not a queue: one that
-//! falls out of it gets a snapshot, and nobody's slowness costs memory.
+//! The feed for watchers: the newest catalog and a ring buffer of recent changes, each encoded once
+//! for all subscribers. A subscriber is a position in the ring, not a queue, so a slow one costs no
+//! memory. One that falls off the ring gets a snapshot.
 
 use parking_lot::Mutex;
 use shardline_meta_client::{
@@ -11,15 +11,14 @@ use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::watch;
 
-/// How many changes are kept for watchers.
 const CHANGES_MAX: usize = 4_096;
-/// How many bytes of encoded changes are kept; the last change is always kept.
+/// Maximum total size of the ring, in bytes. The newest change is always retained.
 const BYTES_MAX: usize = 32 << 20;
 
 /// A change as an encoded [`WatchEvent`].
 pub(crate) type EncodedChange = Arc<Encoded>;
 
-/// The newest catalog, the way to it, and a bell.
+/// The newest catalog, the recent changes that led to it, and an epoch notifier.
 pub(crate) struct Hub {
     ring: Mutex<Ring>,
     epoch: watch::Sender<Epoch>,
@@ -35,11 +34,11 @@ struct Ring {
 
 /// What a subscriber needs next.
 pub(crate) enum Next {
-    /// It has everything.
+    /// The subscriber is up to date.
     Nothing,
-    /// The change that follows its epoch, and the epoch that makes.
+    /// The next change, with the epoch that it creates.
     Change(Epoch, EncodedChange),
-    /// It is too far behind, or ahead of a state that was reset: the whole catalog.
+    /// The full catalog, for a subscriber that is too far behind, or ahead after a reset.
     Snapshot(Arc<Catalog>),
 }
 
@@ -49,7 +48,7 @@ impl Hub {
         Self { ring: Mutex::new(Ring { catalog, ..Ring::default() }), epoch }
     }
 
-    /// Adds the change that made `catalog` from the one before it.
+    /// Appends the change that produced `catalog`.
     pub(crate) fn push(
         &self,
         catalog: Arc<Catalog>,
@@ -71,14 +70,14 @@ impl Hub {
         Ok(())
     }
 
-    /// Replaces the catalog without a way to it.
+    /// Replaces the catalog and clears the ring.
     pub(crate) fn reset(&self, catalog: Arc<Catalog>) {
         let epoch = catalog.epoch;
         *self.ring.lock() = Ring { catalog, ..Ring::default() };
         self.epoch.send_replace(epoch);
     }
 
-    /// What a subscriber that has `have` needs next.
+    /// Returns what a subscriber at epoch `have` needs next.
     pub(crate) fn after(&self, have: Option<Epoch>) -> Next {
         let ring = self.ring.lock();
         let newest = ring.catalog.epoch;
@@ -93,7 +92,7 @@ impl Hub {
         }
     }
 
-    /// Rings at each new epoch.
+    /// Returns a receiver that is notified of each new epoch.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Epoch> {
         self.epoch.subscribe()
     }

@@ -1,28 +1,28 @@
-//! Every life of every proxy that is not over in all respects: it lives, or its connections
-//! are still to be cut off (fenced), or its transactions may still be asked for. Replicated,
-//! plain and deterministic, as all of [`crate::state`].
+//! Tracks proxy incarnations until they are swept: those that are live, those whose connections
+//! must still be fenced, and those whose transaction outcomes may still be queried. This is
+//! deterministic, replicated state.
 
 use serde::{Deserialize, Serialize};
 use shardline_meta_client::rpc::{INCARNATIONS_MAX, IncarnationState, MarkRefusal};
 use shardline_model::id::{Incarnation, ProxyId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The numbers that were given out, and what became of them.
+/// The last incarnation number issued, and the state of each unswept incarnation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Incarnations {
     last: u64,
-    /// Swept ones are gone from here.
+    /// Swept incarnations are removed from this map.
     known: BTreeMap<Incarnation, IncarnationState>,
 }
 
 impl Incarnations {
-    /// As after the end of all these.
+    /// Creates a registry in which all the given incarnations have ended.
     pub(crate) fn all_ended(ended: &BTreeSet<Incarnation>) -> Self {
         let known = ended.iter().map(|one| (*one, IncarnationState::Ended)).collect();
         Self { last: ended.last().map_or(0, |last| last.0), known }
     }
 
-    /// A new one; None when too many are not swept.
+    /// Starts a new incarnation; `None` if too many are unswept.
     pub(crate) fn begin(&mut self, proxy: ProxyId) -> Option<Incarnation> {
         if self.known.len() >= INCARNATIONS_MAX {
             return None;
@@ -33,7 +33,7 @@ impl Incarnations {
         Some(incarnation)
     }
 
-    /// Its lease is over, by a release too: what it had sent to a shard may still arrive.
+    /// Marks an incarnation as ended. Even after a release, its statements may be in flight.
     pub(crate) fn end(&mut self, incarnation: Incarnation) {
         match self.known.get_mut(&incarnation) {
             Some(state @ IncarnationState::Live(_)) => *state = IncarnationState::Ended,
@@ -41,7 +41,7 @@ impl Incarnations {
         }
     }
 
-    /// No shard takes anything from it any more. Fine when that was known.
+    /// Marks an ended incarnation as fenced on every shard. Idempotent.
     pub(crate) fn fenced(
         &mut self,
         incarnation: Incarnation,
@@ -58,7 +58,7 @@ impl Incarnations {
         }
     }
 
-    /// Nothing of it is left. Fine when that was known.
+    /// Removes a fenced incarnation that has been fully cleaned up. Idempotent.
     pub(crate) fn swept(&mut self, incarnation: Incarnation) -> Result<(), MarkRefusal> {
         match self.known.get(&incarnation) {
             Some(IncarnationState::Live(_)) => Err(MarkRefusal::Live { incarnation }),
@@ -71,7 +71,7 @@ impl Incarnations {
         }
     }
 
-    /// All that are not swept, by number.
+    /// Returns all unswept incarnations in ascending order.
     pub(crate) fn all(&self) -> impl Iterator<Item = (Incarnation, IncarnationState)> {
         self.known.iter().map(|(incarnation, state)| (*incarnation, *state))
     }
@@ -97,7 +97,7 @@ mod tests {
         assert_eq!((all.fenced(one, 5), all.swept(one)), (live.clone(), live));
         all.end(one);
         assert_eq!(all.swept(one), Err(MarkRefusal::NotFenced { incarnation: one }));
-        // The first time stays.
+        // The first timestamp is kept.
         for at_unix_s in [5, 6] {
             assert_eq!(all.fenced(one, at_unix_s), Ok(()));
             all.end(one);

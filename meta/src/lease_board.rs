@@ -1,17 +1,15 @@
-//! When leases run out: the leader's bookkeeping, as a pure state machine.
+//! The leader's lease expiry tracking, as a pure state machine.
 //!
-//! Who holds an id is replicated ([`crate::state`]); how long a holder has been silent is
-//! known to the leader alone, in memory. That costs no log entry a renewal. Why an id is
-//! still never given to two:
+//! Lease ownership is replicated, but renewal times exist only in the leader's memory, so a renewal
+//! needs no log entry. An id still never has two holders, because:
 //!
-//! - A holder counts its time from the moment it *sent* a renewal that was answered. The
-//!   leader answers after a majority confirmed its leadership *after* the renewal arrived.
-//! - A leader waits the whole time plus a margin (for clocks that run at different rates)
-//!   since the holder's last renewal that it saw itself, and no less than that since its
-//!   own term began: what an earlier leader confirmed was sent before. Only durations of
-//!   one machine are compared, never two machines' clocks.
-//! - It takes the id away by a log entry that is void in any other term, and from the
-//!   moment it decides so it refuses renewals.
+//! - A holder counts its TTL from when it *sent* a successful renewal. The leader responds only
+//!   once a majority has confirmed its leadership *after* the renewal arrived.
+//! - A leader waits for the TTL plus a margin for clock drift, counted from the last renewal that
+//!   it received, or from the start of its term: renewals that an earlier leader confirmed were
+//!   sent before that. Only durations on one machine are compared, never two machines' clocks.
+//! - The leader revokes a lease with a log entry that is ignored in any other term, and refuses
+//!   renewals from the moment it decides to revoke.
 
 use crate::state::Lease;
 use shardline_meta_client::rpc::{LeaseInstance, ProxyLoad};
@@ -27,7 +25,7 @@ use std::{
 /// The leader's view of all leases in one term.
 #[derive(Debug)]
 pub(crate) struct LeaseBoard {
-    /// The time of a lease, plus the margin.
+    /// The lease TTL plus the margin.
     patience: Duration,
     term: u64,
     seen: BTreeMap<ProxyId, Seen>,
@@ -36,28 +34,28 @@ pub(crate) struct LeaseBoard {
 #[derive(Debug)]
 struct Seen {
     instance: LeaseInstance,
-    /// The last sign of life, or when this leader first noticed the lease.
+    /// The last renewal, or when this leader first observed the lease.
     at: Instant,
-    /// From the last renewal in this term.
+    /// The last renewal in this term, if any.
     renewal: Option<Renewal>,
-    /// The id is being taken away.
+    /// Whether the lease is being revoked.
     ending: bool,
 }
 
-/// What a holder says with a renewal.
+/// What a proxy reports with each renewal.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Said {
-    /// The oldest that is in use.
+    /// The oldest epoch that the proxy still uses.
     pub(crate) acknowledged: Epoch,
-    /// The oldest by which a commit may still be admitted.
+    /// The oldest epoch under which the proxy may still admit commits.
     pub(crate) admits_by: Epoch,
-    /// What its clients do and feel.
+    /// The proxy's client load and latency.
     pub(crate) load: ProxyLoad,
-    /// The newest cluster version that it supports.
+    /// The newest cluster version that the proxy supports.
     pub(crate) version: ClusterVersion,
 }
 
-/// The last renewal.
+/// A renewal's report and arrival time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Renewal {
     pub(crate) said: Said,
@@ -65,13 +63,13 @@ pub(crate) struct Renewal {
 }
 
 impl LeaseBoard {
-    /// A board for leases of `ttl`. The margin is a tenth of it and at least 100 ms.
+    /// Creates a board for leases of duration `ttl`. The margin is 10% of it, at least 100 ms.
     pub(crate) fn new(ttl: Duration) -> Self {
         let margin = (ttl / 10).max(Duration::from_millis(100));
         Self { patience: ttl + margin, term: 0, seen: BTreeMap::new() }
     }
 
-    /// This node leads in `term`, now. A new term starts with patience for every lease.
+    /// Records that this node leads in `term`. A new term restarts every lease's timeout.
     pub(crate) fn lead(&mut self, term: u64) {
         if self.term != term {
             self.term = term;
@@ -79,8 +77,8 @@ impl LeaseBoard {
         }
     }
 
-    /// A renewal in the current term; false when the id is being taken away. The caller
-    /// has confirmed the leadership and that the instance holds the id.
+    /// Records a renewal in the current term; returns false if the lease is being revoked. The
+    /// caller must have confirmed its leadership and that the instance holds the id.
     pub(crate) fn renew(
         &mut self,
         now: Instant,
@@ -99,8 +97,8 @@ impl LeaseBoard {
         !seen.ending
     }
 
-    /// Which of the held leases have run out. They are refused from now on in this term,
-    /// and named again until they are not held any more.
+    /// Returns the held leases that have expired. Their renewals are refused for the rest of this
+    /// term, and each call returns them again until they are removed from `held`.
     pub(crate) fn due(
         &mut self,
         now: Instant,
@@ -121,7 +119,7 @@ impl LeaseBoard {
         due
     }
 
-    /// The holder's last renewal in this term.
+    /// Returns the holder's last renewal in this term.
     pub(crate) fn renewal(&self, proxy: ProxyId, instance: LeaseInstance) -> Option<Renewal> {
         let seen = self.seen.get(&proxy).filter(|seen| seen.instance == instance);
         seen.and_then(|seen| seen.renewal)

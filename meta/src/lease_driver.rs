@@ -1,5 +1,5 @@
-//! Ends leases that have run out, on whichever node leads. Decides nothing itself: see
-//! [`crate::lease_board`].
+//! Background task that revokes expired leases while this node is the leader. The lease board
+//! decides which leases have expired.
 
 use crate::{command::Command, service::Context};
 use openraft::ServerState;
@@ -9,10 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long an expiry may take to commit before the next look.
+/// Timeout for committing an expiry. The next check retries it.
 const COMMIT_LIMIT: Duration = Duration::from_secs(2);
 
-/// Looks at the leases now and then until told to stop.
+/// Checks the leases periodically until shutdown.
 pub(crate) async fn run(context: Arc<Context>, shutdown: Shutdown) {
     let pause = (context.lease_ttl / 20).max(Duration::from_millis(20));
     while shutdown.or(tokio::time::sleep(pause)).await.is_some() {
@@ -39,9 +39,9 @@ async fn end_due_leases(context: &Context) {
     for (proxy, instance) in due {
         let expire = Command::ExpireLease { proxy, instance, term };
         match tokio::time::timeout(COMMIT_LIMIT, context.raft.client_write(expire)).await {
-            Ok(Ok(_)) => tracing::warn!(%proxy, "the lease of a silent proxy ended"),
-            Ok(Err(error)) => tracing::debug!(%error, %proxy, "the lease is not ended yet"),
-            Err(_) => tracing::debug!(%proxy, "ending the lease takes long"),
+            Ok(Ok(_)) => tracing::warn!(%proxy, "the lease of an unresponsive proxy expired"),
+            Ok(Err(error)) => tracing::debug!(%error, %proxy, "cannot commit the lease expiry"),
+            Err(_) => tracing::debug!(%proxy, "timed out committing the lease expiry; retrying"),
         }
     }
 }

@@ -1,15 +1,10 @@
-//! The Raft metadata node: log store, state machine, network, server.
+//! The Raft metadata node: log store, state machine, network and server.
 //!
-//! One or three [`MetaNode`]s hold the catalog, the sequences and the proxies' leases. A
-//! change is acknowledged when a majority has it on disk. The data plane does not need the
-//! service statement by statement: proxies go on with their last catalog while their lease
-//! lasts.
+//! 1, 3 or 5 [`MetaNode`]s store the catalog, the sequences and the proxy leases. A change is
+//! acknowledged once a majority has it on disk. Statements do not depend on the service: a proxy
+//! keeps serving with its last catalog for as long as its lease is valid.
 //!
-//! In reading order: [`config`] and [`node`] (the front door); `command`, `state` and
-//! `incarnations` (what is replicated, and the pure function that applies it); `log_store`, `snapshot_file` and
-//! `machine` (what is on disk); `network` and `server` (one port for nodes and clients);
-//! `service`, `hub`, `lease_board` and `status` (what clients get); `upgrade` (when the
-//! cluster version may rise).
+//! Start reading at [`MetaNode`]. `docs/internals/metadata.md` describes the design.
 
 mod bootstrap;
 mod command;

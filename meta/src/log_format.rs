@@ -18,8 +18,8 @@ pub(crate) const FORMAT_KEY: &str = "format";
 type Entries = TableDefinition<'static, u64, &'static [u8]>;
 const UNVERSIONED: Entries = TableDefinition::new("entries");
 const VERSIONED: Entries = TableDefinition::new("versioned_entries");
-/// Takes the place of [`UNVERSIONED`] with another type. The first release ignores the format
-/// mark, and would otherwise start with an empty log and forget what it has acknowledged.
+/// Replaces [`UNVERSIONED`] with a table of another type. The first release ignores the format
+/// mark, and would otherwise start with an empty log and lose acknowledged entries.
 const TOMBSTONE: TableDefinition<'_, (), ()> = TableDefinition::new("entries");
 
 /// The format of one log file.
@@ -86,6 +86,6 @@ pub(crate) fn raise(
 fn split_version(bytes: &[u8]) -> Result<(ClusterVersion, &[u8]), redb::Error> {
     let (version, rest) = bytes
         .split_first_chunk()
-        .ok_or_else(|| redb::Error::Corrupted("a version mark is cut short".to_owned()))?;
+        .ok_or_else(|| redb::Error::Corrupted("truncated version mark".to_owned()))?;
     Ok((ClusterVersion(u32::from_le_bytes(*version)), rest))
 }

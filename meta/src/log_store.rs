@@ -1,5 +1,5 @@
-//! The Raft log and vote in one redb file. A write is acknowledged after its fsync; a
-//! write that fails is reported as it is, upon which Raft stops the node.
+//! Stores the Raft log and vote in one redb file. A write is acknowledged after its fsync. A failed
+//! write is reported to Raft, which then stops the node.
 
 use crate::{
     command::MetaRaft,
@@ -21,20 +21,19 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
-/// One read for replication ends at the entry that passes this, in bytes: with the longest
-/// change it still fits a frame.
+/// A replication read stops after the entry that reaches this size, in bytes. Even with the largest
+/// change, the batch fits one frame.
 const READ_BYTES_MAX: usize = 8 << 20;
 
 /// redb's cache, in bytes. The log is short-lived and mostly read from its end.
 const CACHE_BYTES: usize = 32 << 20;
 
 type Result<T, E = StorageError<u64>> = std::result::Result<T, E>;
-/// What goes wrong below: redb, its disk, or bytes that are not what was written.
+/// A low-level failure: a redb error, an I/O error or corrupt data.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 type EntriesTable = ReadOnlyTable<u64, &'static [u8]>;
 
-/// Why the log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
     #[error(transparent)]
@@ -43,7 +42,7 @@ pub(crate) enum OpenError {
     Storage(#[from] redb::Error),
 }
 
-/// The log. Clones share the file.
+/// The Raft log store. Clones share the file.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     database: Arc<Database>,
@@ -56,7 +55,7 @@ impl LogStore {
         Self::over(database.map_err(redb::Error::from)?)
     }
 
-    /// A log in an opened database. One of a newer format is refused and left unchanged.
+    /// Wraps an open database. A log in a newer format is rejected and left unchanged.
     pub(crate) fn over(database: Database) -> Result<Self, OpenError> {
         let write = database.begin_write().map_err(redb::Error::from)?;
         let format = log_format::raise(&write, ClusterVersion::FIRST)?;
@@ -79,8 +78,8 @@ impl LogStore {
         Ok((format, read.open_table(format.entries())?))
     }
 
-    /// Runs one write transaction on a thread that may block. Dropping the future does not
-    /// stop it; Raft issues its writes one after the other.
+    /// Runs one write transaction on a blocking thread. Dropping the future does not cancel it;
+    /// Raft issues its writes sequentially.
     async fn write<F>(&self, durability: Durability, work: F) -> std::result::Result<(), Failure>
     where
         F: FnOnce(&WriteTransaction) -> std::result::Result<(), Failure> + Send + 'static,
@@ -193,7 +192,7 @@ impl RaftLogStorage<MetaRaft> for LogStore {
         self.get(VOTE).map_err(|failure| StorageIOError::read_vote(any(&failure)).into())
     }
 
-    /// Not durable: it only lets a restart apply the log before the leader is heard from.
+    /// Not durable: it only lets a restarted node apply its log before contacting the leader.
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<()> {
         let saved = self.put(COMMITTED, &committed, Durability::None).await;
         saved.map_err(|failure| StorageIOError::write_logs(any(&failure)).into())

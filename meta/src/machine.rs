@@ -37,15 +37,15 @@ fn body_version(meta: &Meta) -> ClusterVersion {
 /// Why the stored state cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MachineError {
-    /// The snapshot file.
+    /// The snapshot file cannot be read.
     #[error(transparent)]
     File(#[from] SnapshotFileError),
-    /// The snapshot's content, which is whole but not of this format.
-    #[error("the snapshot in {} is of another format", folder.display())]
+    /// The snapshot file is intact, but its content cannot be decoded.
+    #[error("the snapshot in {} has an unrecognized format", folder.display())]
     Content {
-        /// The data folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: CodecError,
     },
@@ -65,7 +65,7 @@ struct Shared {
     file: tokio::sync::Mutex<()>,
 }
 
-/// The state and where in the log it is.
+/// The state and its position in the log.
 #[derive(Clone, Default)]
 struct At {
     state: State,
@@ -74,7 +74,7 @@ struct At {
 }
 
 impl Machine {
-    /// Starts from the snapshot in `folder`, or empty.
+    /// Loads the snapshot in `folder`, or starts empty if there is none.
     pub(crate) fn open(folder: &Path) -> Result<Self, MachineError> {
         let at = match snapshot_file::read(folder)? {
             None => At::default(),
@@ -95,12 +95,11 @@ impl Machine {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Where watchers are fed from.
     pub(crate) fn hub(&self) -> &Hub {
         &self.shared.hub
     }
 
-    /// Looks at the applied state; short, since applying waits.
+    /// Calls `look` on the applied state. Keep it short: it blocks applying entries.
     pub(crate) fn with_state<T>(&self, look: impl FnOnce(&State) -> T) -> T {
         look(&self.shared.at.lock().state)
     }

@@ -1,5 +1,5 @@
-//! Nodes come and go while the service works. A new one follows the log first; then the voters change, all at
-//! once, and whoever is none any more is out.
+//! Online membership changes. A new node first replicates the log as a learner. The voter set then
+//! changes in one step, and all non-voters are removed.
 
 use crate::{
     command::MetaRaft,
@@ -13,15 +13,15 @@ use openraft::{
 use shardline_meta_client::rpc::Response;
 use std::{collections::BTreeSet, future::Future};
 
-/// The longest address of a node, in bytes.
+/// Maximum length of a node address, in bytes.
 const ADDRESS_BYTES_MAX: usize = 255;
-/// The most nodes, those that only follow included.
+/// Maximum number of nodes, including learners.
 const NODES_MAX: usize = 9;
 
 type Written =
     Result<ClientWriteResponse<MetaRaft>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
 
-/// Lets a node follow the log without a vote. Nothing happens when it does already.
+/// Adds a node as a learner. Does nothing if it is already a member.
 pub(crate) async fn add(raft: &Raft<MetaRaft>, id: u64, address: String) -> Response {
     let known: Vec<(u64, String)> = {
         let metrics = raft.metrics();
@@ -30,26 +30,26 @@ pub(crate) async fn add(raft: &Raft<MetaRaft>, id: u64, address: String) -> Resp
         nodes.map(|(id, node)| (*id, node.addr.clone())).collect()
     };
     if address.is_empty() || address.len() > ADDRESS_BYTES_MAX {
-        return Response::Refused { reason: format!("{address:?} is no address") };
+        return Response::Refused { reason: format!("invalid node address {address:?}") };
     }
     match known.iter().find(|(number, place)| *number == id || *place == address) {
         Some((number, place)) if *number == id && *place == address => Response::NodesChanged,
         Some((number, place)) => Response::Refused {
             reason: format!(
-                "node {number} is at {place}: a new node has a number and an address of its own"
+                "node {number} already exists at {place}; a new node needs a unique id and address"
             ),
         },
         None if known.len() >= NODES_MAX => {
-            Response::Refused { reason: format!("there are {NODES_MAX} nodes already") }
+            Response::Refused { reason: format!("the limit of {NODES_MAX} nodes is reached") }
         }
         None => written(raft.add_learner(id, BasicNode { addr: address }, false)).await,
     }
 }
 
-/// Makes these nodes the voters; all others leave.
+/// Sets the voters and removes all other nodes.
 pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Response {
     if ![1, 3, 5].contains(&ids.len()) {
-        let reason = format!("{} nodes cannot vote: 1, 3 or 5 can", ids.len());
+        let reason = format!("the number of voting nodes must be 1, 3 or 5, not {}", ids.len());
         return Response::Refused { reason };
     }
     let behind = {
@@ -65,9 +65,7 @@ pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Res
         ids.iter().copied().find(|id| leads && !voters.contains(id) && !has(id))
     };
     match behind {
-        Some(id) => {
-            Response::Unavailable { reason: format!("node {id} does not have the log yet") }
-        }
+        Some(id) => Response::Unavailable { reason: format!("node {id} has not caught up yet") },
         None => match written(raft.change_membership(ids.clone(), false)).await {
             Response::NodesChanged => remove_followers(raft, &ids).await,
             other => other,
@@ -75,7 +73,7 @@ pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Res
     }
 }
 
-/// Takes away nodes that never came to vote, such as one that could not be reached.
+/// Removes learners that were never promoted, such as unreachable ones.
 async fn remove_followers(raft: &Raft<MetaRaft>, voters: &BTreeSet<u64>) -> Response {
     let left: BTreeSet<u64> = {
         let metrics = raft.metrics();
@@ -97,7 +95,7 @@ async fn written(writing: impl Future<Output = Written>) -> Response {
         }
         Ok(Err(error)) => Response::Unavailable { reason: error.to_string() },
         Err(_) => Response::Unavailable {
-            reason: format!("the nodes did not change within {} ms", RAFT_LIMIT.as_millis()),
+            reason: format!("the membership change timed out after {} ms", RAFT_LIMIT.as_millis()),
         },
     }
 }

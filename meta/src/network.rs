@@ -1,5 +1,5 @@
-//! Raft's messages between nodes: one question and one answer at a time on a connection.
-//! A connection whose answer was not awaited to its end is dropped, never reused.
+//! Raft RPCs between nodes, one request at a time per connection. A connection is never reused
+//! unless its response was read completely.
 
 use crate::{command::MetaRaft, peer_pool::PeerPool};
 use openraft::{
@@ -23,10 +23,10 @@ use shardline_meta_client::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// The wait before an unreachable node is tried again.
+/// Delay before retrying an unreachable node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node asks another.
+/// A Raft request to another node.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Question {
     Append(AppendEntriesRequest<MetaRaft>),
@@ -34,7 +34,7 @@ pub(crate) enum Question {
     Snapshot(InstallSnapshotRequest<MetaRaft>),
 }
 
-/// And gets the answer of the same kind.
+/// The response to the [`Question`] variant of the same name.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Answer {
     Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
@@ -51,11 +51,10 @@ fn encode(question: &Question) -> Result<Encoded, FrameError> {
     Ok(encoded)
 }
 
-/// Makes the ways to the other nodes.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) pool: PeerPool,
-    /// Nodes that gave no answer last: only a change is worth a line in the log.
+    /// Nodes whose last request failed, so that only changes in reachability are logged.
     pub(crate) silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
@@ -72,7 +71,7 @@ impl RaftNetworkFactory<MetaRaft> for Network {
     }
 }
 
-/// The way to one other node.
+/// The Raft client for one other node.
 pub(crate) struct Peer {
     target: u64,
     address: String,
@@ -80,12 +79,11 @@ pub(crate) struct Peer {
     silent: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-/// Why there was no answer.
 #[derive(Debug, thiserror::Error)]
 enum AskError {
     #[error(transparent)]
     Connect(#[from] TransportError),
-    #[error("the exchange with {address} failed")]
+    #[error("the request to {address} failed")]
     Exchange {
         address: String,
         #[source]
@@ -93,16 +91,16 @@ enum AskError {
     },
     #[error("{address} closed the connection")]
     Closed { address: String },
-    #[error("{address} gave no answer within {limit_ms} ms")]
+    #[error("{address} did not respond within {limit_ms} ms")]
     Timeout { address: String, limit_ms: u64 },
-    #[error("{address} answered another question")]
+    #[error("{address} sent a response of the wrong type")]
     Mismatch { address: String },
 }
 
 impl AskError {
     fn into_rpc<E: std::error::Error>(self) -> RPCError<u64, BasicNode, E> {
         match self {
-            // Raft pauses before it tries such a node again.
+            // Raft backs off before retrying an unreachable node.
             Self::Connect(_) | Self::Exchange { source: FrameError::PeerTooOld { .. }, .. } => {
                 Unreachable::new(&self).into()
             }
@@ -124,9 +122,9 @@ impl Peer {
         let (node, mut silent) = (self.target, self.silent.lock());
         match &asked {
             Err(error) if silent.insert(node) => {
-                tracing::warn!(node, %error, "a metadata node is silent");
+                tracing::warn!(node, %error, "a metadata node is not responding");
             }
-            Ok(_) if silent.remove(&node) => tracing::info!(node, "a metadata node answers again"),
+            Ok(_) if silent.remove(&node) => tracing::info!(node, "a metadata node responds again"),
             Ok(_) | Err(_) => {}
         }
         drop(silent);
@@ -134,7 +132,7 @@ impl Peer {
     }
 
     async fn exchange(&self, encoded: &Encoded) -> Result<Answer, AskError> {
-        // An idle connection may have died unnoticed. Raft's requests are safe to repeat.
+        // An idle connection may be stale. Raft requests are safe to retry.
         if let Some(frames) = self.pool.take(&self.address)
             && let Ok(answer) = self.exchange_on(frames, encoded).await
         {
@@ -215,7 +213,7 @@ impl RaftNetwork<MetaRaft> for Peer {
     }
 }
 
-/// Answers another node's question.
+/// Handles a Raft request from another node.
 pub(crate) async fn answer(raft: &openraft::Raft<MetaRaft>, question: Question) -> Answer {
     match question {
         Question::Append(rpc) => Answer::Append(raft.append_entries(rpc).await),

@@ -1,4 +1,4 @@
-//! The front door: one node, from its configuration to its end.
+//! [`MetaNode`], the crate's entry point: builds, runs and stops one node.
 
 use crate::{
     bootstrap::{self, Memory},
@@ -23,33 +23,33 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// How long the node's tasks get to end.
+/// Grace period for the node's tasks at shutdown.
 const STOP_LIMIT: Duration = Duration::from_secs(2);
 
 /// Why a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildError {
-    /// The configuration is wrong.
-    #[error("the metadata node's configuration is wrong")]
+    /// The configuration is invalid.
+    #[error("invalid metadata node configuration")]
     Config(#[from] ConfigError),
     /// TLS cannot be set up.
     #[error("cannot set up TLS for the metadata node")]
     Tls(#[from] TlsError),
-    /// The data folder cannot be made.
-    #[error("cannot make the data folder {}", folder.display())]
+    /// The data directory cannot be created.
+    #[error("cannot create the data directory {}", folder.display())]
     Folder {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
     /// The log cannot be opened: another process has it, or the disk or file is damaged.
     #[error("cannot open the metadata log in {} (is another node using it?)", folder.display())]
     Log {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: Box<redb::Error>,
     },
@@ -59,56 +59,57 @@ pub enum BuildError {
     /// The snapshot cannot be used.
     #[error("cannot load the metadata snapshot")]
     Snapshot(#[from] MachineError),
-    /// The port cannot be had.
+    /// The listen address cannot be bound.
     #[error("cannot listen on {listen}")]
     Listen {
-        /// The address.
+        /// The configured listen address.
         listen: SocketAddr,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
     /// Raft did not start.
     #[error("cannot start Raft: {reason}")]
     Raft {
-        /// Why.
+        /// The error that Raft reported.
         reason: String,
     },
 }
 
-/// Why a node stopped by itself. It acknowledged nothing that it could not store.
+/// Why a node stopped unexpectedly. It acknowledged nothing that it could not store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// Raft met something it cannot go on from: above all a disk that fails or is full.
-    #[error("metadata node {node_id} stopped, its storage in {} cannot be trusted: {reason}", folder.display())]
+    /// Raft hit a fatal error, most often a failed or full disk.
+    #[error("metadata node {node_id} stopped after a fatal error, and its storage in {} cannot be \
+         trusted: {reason}", folder.display())]
     Fatal {
-        /// The node.
+        /// The node's id.
         node_id: u64,
-        /// Its data folder.
+        /// The node's data directory.
         folder: PathBuf,
-        /// What happened.
+        /// The error that Raft reported.
         reason: String,
     },
-    /// The first start failed.
-    #[error("metadata node {node_id} could not initialise the cluster: {reason}")]
+    /// Initialization at first startup failed.
+    #[error("metadata node {node_id} could not initialize the cluster: {reason}")]
     Initialise {
-        /// The node.
+        /// The node's id.
         node_id: u64,
-        /// Why.
+        /// The cause of the failure.
         reason: String,
     },
-    /// One of its tasks ended unasked; the log has the reason.
-    #[error("metadata node {node_id} lost one of its tasks")]
+    /// An essential task exited unexpectedly; the process log has the cause.
+    #[error("metadata node {node_id} stopped because an essential task exited; see its log")]
     TaskLost {
-        /// The node.
+        /// The node's id.
         node_id: u64,
     },
 }
 
 /// A node that is ready to run.
 ///
-/// Build and run it on a small runtime of its own (two threads): on one that also serves
-/// data, load could hold back heartbeats for longer than the election timeout.
+/// Build and run it on a small, dedicated runtime (2 threads). On a runtime that also serves
+/// queries, load could delay heartbeats beyond the election timeout.
 pub struct MetaNode {
     config: Config,
     context: Arc<Context>,
@@ -117,8 +118,8 @@ pub struct MetaNode {
 }
 
 impl Config {
-    /// Opens the data folder, resumes from what is there, and takes the port. Raft starts
-    /// to work at once; [`MetaNode::run`] lets it be heard.
+    /// Opens the data directory, recovers the stored state and binds the port. Raft starts
+    /// immediately, but the node accepts connections only in [`MetaNode::run`].
     pub fn build(self) -> BoxFuture<'static, Result<MetaNode, BuildError>> {
         // Boxed, so that Raft is compiled once, here, and not again in each caller.
         Box::pin(self.open())
@@ -183,12 +184,12 @@ impl Config {
 }
 
 impl MetaNode {
-    /// Where it listens; tells the port when port 0 was asked for.
+    /// Returns the listen address, with the actual port if port 0 was configured.
     pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
         self.listener.local_addr()
     }
 
-    /// Serves until told to stop (Ok) or until it cannot go on.
+    /// Serves until shutdown (`Ok`) or a fatal error.
     pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, Result<(), NodeError>> {
         Box::pin(self.serve(shutdown))
     }
@@ -228,7 +229,7 @@ impl MetaNode {
             .then_some(NodeError::TaskLost { node_id });
         tasks.stop_within(STOP_LIMIT).await;
         if tokio::time::timeout(STOP_LIMIT, context.raft.shutdown()).await.is_err() {
-            tracing::warn!(node_id, "raft takes long to stop");
+            tracing::warn!(node_id, "timed out waiting for Raft to stop");
         }
         match ended.or(lost) {
             None => {
@@ -243,7 +244,7 @@ impl MetaNode {
     }
 }
 
-/// Returns when Raft cannot go on, with the reason.
+/// Waits for a fatal Raft error and returns its description.
 async fn fatal_reason(raft: &Raft<MetaRaft>) -> String {
     let mut metrics = raft.metrics();
     loop {
@@ -251,7 +252,7 @@ async fn fatal_reason(raft: &Raft<MetaRaft>) -> String {
             return fatal.to_string();
         }
         if metrics.changed().await.is_err() {
-            return "raft ended without a reason".to_owned();
+            return "Raft stopped without reporting an error".to_owned();
         }
     }
 }

@@ -10,7 +10,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 
-/// Idle connections that are kept for each node.
 const IDLE_MAX: usize = 4;
 /// How long a connection may take to open; it also bounds the life of the task that opens it.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -27,12 +26,12 @@ impl PeerPool {
         Self { tls, idle: Arc::default() }
     }
 
-    /// Takes the connection to `address` that was used last. It may have died since.
+    /// Takes the most recently used connection to `address`. It may be stale.
     pub(crate) fn take(&self, address: &str) -> Option<Frames> {
         self.idle.lock().get_mut(address)?.pop()
     }
 
-    /// Keeps a connection that has no request under way.
+    /// Returns a connection with no request in flight to the pool.
     pub(crate) fn put(&self, address: &str, frames: Frames) {
         let mut idle = self.idle.lock();
         let idle = idle.entry(address.to_owned()).or_default();
@@ -41,7 +40,7 @@ impl PeerPool {
         }
     }
 
-    /// Opens a connection. Cancel-safe: the connection goes into the pool then.
+    /// Opens a connection. Cancel-safe: on cancellation the connection goes into the pool.
     pub(crate) async fn connect(&self, address: &str) -> Result<Frames, TransportError> {
         let (sender, receiver) = oneshot::channel();
         let (pool, endpoint) = (self.clone(), address.to_owned());

@@ -1,4 +1,4 @@
-//! The one port: accepts connections and serves each until its peer leaves it.
+//! The node's single listener: accepts client and Raft connections and serves each until it closes.
 
 use crate::{network, service::Context};
 use shardline_base::{Policy, Shutdown, Tasks};
@@ -15,18 +15,17 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// How many connections are open at once; more wait in the listener's queue.
+/// Maximum number of open connections; further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 4_096;
-/// For TLS and the first bytes.
+/// Timeout for the TLS and protocol handshakes.
 const ACCEPT_LIMIT: Duration = Duration::from_secs(5);
-/// A connection without a request for so long is closed; clients just connect again.
+/// Connections idle for this long are closed; clients reconnect as needed.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
-/// For writing one answer to a peer that does not read.
+/// Timeout for writing one response.
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
-/// After a failed accept (no file descriptors), so that it is not tried in a hot loop.
+/// Delay after a failed accept (e.g. out of file descriptors), to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Accepts connections until told to stop.
 pub(crate) struct Server {
     pub(crate) listener: TcpListener,
     pub(crate) tls: Option<TlsAcceptor>,
@@ -37,7 +36,7 @@ impl Server {
     pub(crate) async fn run(self, shutdown: Shutdown) {
         let connections = Tasks::new("meta connections", &shutdown);
         shutdown.or(self.accept(&connections)).await;
-        // Answers under way to clients are lost with their connections; clients retry.
+        // In-flight responses are lost with their connections; clients retry.
         drop(connections);
     }
 
@@ -70,7 +69,7 @@ async fn serve(
     let (channel, frames) = match accepting.await {
         Ok(accepted) => accepted,
         Err(error) => {
-            tracing::debug!(%error, "connection turned away");
+            tracing::debug!(%error, "connection rejected");
             return;
         }
     };
@@ -79,14 +78,14 @@ async fn serve(
         Channel::Raft => serve_node(frames, &context).await,
     };
     if let Err(error) = served {
-        tracing::debug!(%error, "connection given up");
+        tracing::debug!(%error, "connection closed after an error");
     }
 }
 
 async fn serve_client(mut frames: Frames, context: &Context) -> Result<(), FrameError> {
     while let Ok(received) = tokio::time::timeout(IDLE_LIMIT, frames.receive::<Request>()).await {
         if let Some(reason) = outdated_peer(&frames, context) {
-            // The one response whose text every release shows, and after which it tries again.
+            // Every release displays the text of this response and then retries.
             return write(&mut frames, &Response::Unavailable { reason }).await;
         }
         let response = match received {

@@ -1,5 +1,5 @@
-//! Answers clients' requests: changes go through Raft, reads after the leadership is
-//! confirmed, and everything has a limit in time.
+//! Handles client requests. Changes go through Raft, reads first confirm leadership, and every step
+//! has a timeout.
 
 use crate::{
     bootstrap::Memory,
@@ -23,32 +23,32 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
-/// For committing a command or confirming the leadership; clients ask again after it.
+/// Timeout for committing a command or confirming leadership; clients then retry.
 pub(crate) const RAFT_LIMIT: Duration = Duration::from_secs(2);
 
-/// For confirming the leadership before the state is told; it is told without as well.
+/// Timeout for confirming leadership for a status request, which then returns unconfirmed.
 const STATUS_LIMIT: Duration = Duration::from_millis(500);
 
-/// How many snapshots are encoded for watchers at once.
+/// Maximum number of snapshots encoded for watchers concurrently.
 pub(crate) const SNAPSHOTS_AT_ONCE: usize = 2;
 
-/// What every connection of the node shares.
+/// State shared by all connections of the node.
 pub(crate) struct Context {
     pub(crate) node_id: u64,
     pub(crate) raft: Raft<MetaRaft>,
     pub(crate) machine: Machine,
     pub(crate) board: Mutex<LeaseBoard>,
     pub(crate) lease_ttl: Duration,
-    /// A leader unheard by a majority for so long does not count as one for watchers.
+    /// A leader stops serving watchers after this long without a quorum acknowledgement.
     pub(crate) quorum_silence: Duration,
     pub(crate) snapshots: Semaphore,
     pub(crate) memory: Memory,
-    /// TLS towards the other nodes.
+    /// The TLS connector for connections to other nodes.
     pub(crate) connector: Option<TlsConnector>,
 }
 
 impl Context {
-    /// Answers anything but a watch. `version` is the newest that the client supports.
+    /// Handles any request except a watch. `version` is the newest that the client supports.
     pub(crate) async fn answer(&self, request: Request, version: ClusterVersion) -> Response {
         match request {
             Request::Propose { request, base, change } => {
@@ -58,7 +58,8 @@ impl Context {
                     }
                     Ok(bytes) => Response::Refused {
                         reason: format!(
-                            "a change of {bytes} bytes is over the limit of {CHANGE_BYTES_MAX}"
+                            "a change of {bytes} bytes exceeds the limit of {CHANGE_BYTES_MAX} \
+                             bytes"
                         ),
                     },
                     Err(error) => Response::Refused { reason: error.to_string() },
@@ -88,7 +89,7 @@ impl Context {
                 self.commit(Command::MarkSwept { incarnation }).await
             }
             Request::Watch { .. } => {
-                Response::Refused { reason: "a watch is not a question".to_owned() }
+                Response::Refused { reason: "a watch requires a stream".to_owned() }
             }
             Request::AddNode { id, address } => members::add(&self.raft, id, address).await,
             Request::SetVoters { ids } => members::set_voters(&self.raft, ids).await,
@@ -110,7 +111,7 @@ impl Context {
             }
             Ok(Err(error)) => Response::Unavailable { reason: error.to_string() },
             Err(_) => Response::Unavailable {
-                reason: format!("nothing was committed within {} ms", RAFT_LIMIT.as_millis()),
+                reason: format!("the commit timed out after {} ms", RAFT_LIMIT.as_millis()),
             },
         }
     }
@@ -118,7 +119,7 @@ impl Context {
     fn response_to(&self, outcome: Outcome) -> Response {
         match outcome {
             Outcome::Nothing => {
-                Response::Unavailable { reason: "the entry was not a command".to_owned() }
+                Response::Unavailable { reason: "the log entry was not a command".to_owned() }
             }
             Outcome::Changed { epoch, applied } => Response::Applied { epoch, applied },
             Outcome::Rejected(rejection) => Response::Rejected(rejection),
@@ -137,14 +138,14 @@ impl Context {
         }
     }
 
-    /// Renews in memory, after a majority confirmed that this node leads.
+    /// Renews a lease in memory, after a majority has confirmed this node's leadership.
     async fn renew(&self, proxy: ProxyId, instance: LeaseInstance, said: Said) -> Response {
         if let Err(response) = self.confirm_leadership().await {
             return response;
         }
         let term = self.raft.metrics().borrow().current_term;
-        // The state is looked at under the board's lock: whoever takes the id away marks it
-        // on the board before the state can change.
+        // Read the state under the board's lock: a revocation is marked on the board before it can
+        // change the state.
         let mut board = self.board.lock();
         board.lead(term);
         let held = self.machine.with_state(|state| state.holds(proxy, instance))
@@ -156,8 +157,8 @@ impl Context {
         }
     }
 
-    /// Returns when a majority has confirmed, after the call, that this node leads, and the
-    /// state has everything that was acknowledged before; else what to answer.
+    /// Linearizable read barrier: waits until a majority confirms this node's leadership and all
+    /// previously acknowledged entries are applied. The error is the response to send.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), Response> {
         match tokio::time::timeout(RAFT_LIMIT, self.raft.ensure_linearizable()).await {
             Ok(Ok(_)) => Ok(()),
@@ -166,7 +167,7 @@ impl Context {
             }
             Ok(Err(error)) => Err(Response::Unavailable { reason: error.to_string() }),
             Err(_) => Err(Response::Unavailable {
-                reason: format!("no majority answered within {} ms", RAFT_LIMIT.as_millis()),
+                reason: format!("no majority responded within {} ms", RAFT_LIMIT.as_millis()),
             }),
         }
     }

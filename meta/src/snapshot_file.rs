@@ -1,5 +1,5 @@
-//! The one snapshot on disk: written beside the old one, synced, then renamed over it, so
-//! that a crash leaves the old or the new one whole. A checksum tells a damaged file.
+//! The snapshot file. It is written to a temporary file, synced and renamed into place, so a crash
+//! leaves either the old or the new snapshot intact. Checksums detect corruption.
 
 use shardline_model::version::{ClusterVersion, NewerFormat};
 use std::{
@@ -19,26 +19,26 @@ const FRESH_FILE: &str = "snapshot.new";
 /// Why the snapshot cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFileError {
-    /// The disk failed.
+    /// An I/O operation failed.
     #[error("cannot {operation} the snapshot {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation that failed: `read` or `write`.
         operation: &'static str,
-        /// On which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// A later release wrote it.
+    /// The snapshot was written by a later release.
     #[error(transparent)]
     Newer(#[from] NewerFormat),
-    /// The file is not what was written.
+    /// The file is corrupt.
     #[error("the snapshot {} is damaged: {reason}", path.display())]
     Damaged {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// How it shows.
+        /// The symptom of the corruption.
         reason: &'static str,
     },
 }
@@ -70,14 +70,13 @@ pub(crate) fn write(
     write_fresh().map_err(failed("write"))
 }
 
-/// What a snapshot file holds.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Parts {
     /// The version in which both parts are encoded.
     pub(crate) version: ClusterVersion,
-    /// Raft's description of the body.
+    /// The encoded Raft snapshot metadata.
     pub(crate) meta: Vec<u8>,
-    /// The state.
+    /// The encoded replicated state.
     pub(crate) body: Vec<u8>,
 }
 
@@ -92,14 +91,14 @@ pub(crate) fn read(folder: &Path) -> Result<Option<Parts>, SnapshotFileError> {
     let damaged = |reason| SnapshotFileError::Damaged { path: path.clone(), reason };
     let marked = bytes.strip_prefix(&MAGIC).and_then(<[u8]>::split_first);
     let marked = marked.filter(|(format, _)| u32::from(**format) > FORMAT_OFFSET);
-    let (&format, rest) = marked.ok_or_else(|| damaged("unknown first bytes"))?;
+    let (&format, rest) = marked.ok_or_else(|| damaged("unrecognized file header"))?;
     let (format, supported) = (u32::from(format), ClusterVersion::CURRENT.0 + FORMAT_OFFSET);
     NewerFormat::check(format_args!("the snapshot {}", path.display()), format, supported)?;
     let version = ClusterVersion(format - FORMAT_OFFSET);
     let (meta, rest) = take_part(rest).map_err(damaged)?;
     let (body, rest) = take_part(rest).map_err(damaged)?;
     if !rest.is_empty() {
-        return Err(damaged("bytes after its end"));
+        return Err(damaged("unexpected trailing bytes"));
     }
     Ok(Some(Parts { version, meta: meta.to_vec(), body: body.to_vec() }))
 }
@@ -107,16 +106,16 @@ pub(crate) fn read(folder: &Path) -> Result<Option<Parts>, SnapshotFileError> {
 fn take_part(bytes: &[u8]) -> Result<(&[u8], &[u8]), &'static str> {
     let (length, rest) = take_number(bytes)?;
     let (checksum, rest) = take_number(rest)?;
-    let length = usize::try_from(length).map_err(|_| "an impossible length")?;
-    let (part, rest) = rest.split_at_checked(length).ok_or("it is cut short")?;
+    let length = usize::try_from(length).map_err(|_| "invalid length field")?;
+    let (part, rest) = rest.split_at_checked(length).ok_or("the file is truncated")?;
     if xxh3_64(part) != checksum {
-        return Err("its checksum does not match");
+        return Err("checksum mismatch");
     }
     Ok((part, rest))
 }
 
 fn take_number(bytes: &[u8]) -> Result<(u64, &[u8]), &'static str> {
-    let (number, rest) = bytes.split_first_chunk::<8>().ok_or("it is cut short")?;
+    let (number, rest) = bytes.split_first_chunk::<8>().ok_or("the file is truncated")?;
     Ok((u64::from_le_bytes(*number), rest))
 }
 

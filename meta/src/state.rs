@@ -1,5 +1,5 @@
-//! The replicated state and the function that applies a command to it: plain, synchronous
-//! and deterministic. No clock, no randomness, no I/O: every node computes the same.
+//! The replicated state and the function that applies commands to it. It is synchronous and
+//! deterministic, with no clock, randomness or I/O, so every node computes the same state.
 
 use crate::{
     command::{Command, Outcome},
@@ -22,8 +22,8 @@ use std::{
     sync::Arc,
 };
 
-/// How many applied changes are remembered by request id. A request whose base epoch is
-/// older than all of them is refused, since it may be one that was forgotten.
+/// Number of applied changes retained for deduplication by request id. A request whose base epoch
+/// predates them all is refused, because it may already have been applied.
 pub(crate) const REMEMBERED_MAX: usize = 4_096;
 
 /// Everything that Raft replicates.
@@ -31,17 +31,17 @@ pub(crate) const REMEMBERED_MAX: usize = 4_096;
 pub(crate) struct State {
     /// The catalog; shared with readers, so a change copies it.
     pub(crate) catalog: Arc<Catalog>,
-    /// The next number of each table that has had one; 1 for the others.
+    /// The next sequence value of each table; 1 for tables without an entry.
     sequences: BTreeMap<TableId, u64>,
-    /// Who holds which proxy id.
+    /// The lease holder of each proxy id.
     pub(crate) leases: BTreeMap<ProxyId, Lease>,
-    /// Lives of proxies that are not swept.
+    /// Proxy incarnations that have not been swept.
     pub(crate) incarnations: Incarnations,
-    /// The last changes, one for each epoch, in order of epochs.
+    /// The most recent changes, one per epoch, in epoch order.
     remembered: VecDeque<Remembered>,
 }
 
-/// A lease. When it runs out is the leader's to say; see `lease_board`.
+/// A proxy lease. Its expiry time is tracked only by the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lease {
     pub(crate) incarnation: Incarnation,
@@ -56,10 +56,13 @@ struct Remembered {
     applied: Applied,
 }
 
-/// Applying broke a promise of the catalog: the node must stop, its state is not to be
-/// trusted.
+/// A change did not advance the epoch by exactly 1. The state cannot be trusted, so the node must
+/// stop.
 #[derive(Debug, thiserror::Error)]
-#[error("applying a change took the catalog from {before} to {after}, not to the next epoch")]
+#[error(
+    "applying a change moved the catalog from epoch {before} to {after} instead of to the next \
+     epoch"
+)]
 pub(crate) struct BrokenEpoch {
     before: Epoch,
     after: Epoch,
@@ -87,7 +90,7 @@ impl State {
         })
     }
 
-    /// Begins where another service was. Lives of proxies begin behind those that may have left something.
+    /// Installs another service's catalog. New incarnations are numbered after those in `ended`.
     fn plant(&mut self, catalog: &Arc<Catalog>, ended: &BTreeSet<Incarnation>) -> Outcome {
         if self.epoch() == Epoch::default() && self.leases.is_empty() {
             self.catalog = catalog.clone();
@@ -97,12 +100,11 @@ impl State {
             true => Outcome::Planted(catalog.epoch),
             false => Outcome::Rejected(Rejection {
                 kind: RejectionKind::Exists,
-                reason: "this service has a catalog of its own".to_owned(),
+                reason: "this metadata service already has a different catalog".to_owned(),
             }),
         }
     }
 
-    /// The epoch of the catalog.
     pub(crate) fn epoch(&self) -> Epoch {
         self.catalog.epoch
     }
@@ -119,12 +121,12 @@ impl State {
         change: &Change,
     ) -> Result<Outcome, BrokenEpoch> {
         let before = self.epoch();
-        // Applied after its base, so the search goes back no further.
+        // A request is always applied after its base epoch, so stop searching there.
         let recent = self.remembered.iter().rev().take_while(|known| known.epoch > base);
         if let Some(known) = recent.into_iter().find(|known| known.request == request) {
             return Ok(Outcome::Changed { epoch: known.epoch, applied: known.applied.clone() });
         }
-        // All epochs above this one are remembered.
+        // Changes are retained for all epochs after this one.
         let forgotten = Epoch(before.0 - self.remembered.len() as u64);
         if base < forgotten {
             return Ok(Outcome::Forgotten { epoch: before });
@@ -156,7 +158,7 @@ impl State {
         Ok(Outcome::Changed { epoch: after, applied })
     }
 
-    /// What the next numbers of tables are after a change, where it says so.
+    /// Returns the sequence resets that a change triggers, as (table, next value).
     fn restarts(&self, change: &Change, after: &Catalog) -> Vec<(TableId, u64)> {
         let Change::EndSchemaChange { id, end: SchemaEnd::Done, also, .. } = change else {
             return Vec::new();

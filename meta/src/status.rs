@@ -1,4 +1,4 @@
-//! The state of the service as this node sees it.
+//! Builds this node's view of the service status.
 
 use crate::service::Context;
 use openraft::ServerState;
@@ -7,8 +7,8 @@ use shardline_model::id::Epoch;
 use std::{collections::BTreeSet, time::Instant};
 
 impl Context {
-    /// This node's view: complete on the leader, elsewhere without replication and renewals.
-    /// `confirmed`: a majority has just confirmed that it leads.
+    /// Returns this node's view; only the leader's includes replication progress and renewals.
+    /// `confirmed` means that a majority has just confirmed its leadership.
     pub(crate) fn status(&self, confirmed: bool) -> ClusterStatus {
         let metrics = self.raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership();

@@ -52,7 +52,7 @@ impl Context {
             let reason = format!("cannot raise the cluster version to {target}: {obstacles}");
             return Err(Response::Refused { reason });
         }
-        // It renews its lease or loses it within seconds, and the client retries until then.
+        // The proxy renews or loses its lease within seconds, and the client retries until then.
         let reason = silent.map(|proxy| format!("{proxy} has not reported its version yet"));
         reason.map_or(Ok(()), |reason| Err(Response::Unavailable { reason }))
     }

@@ -1,5 +1,5 @@
-//! Serves one watcher: a snapshot when it needs one, then each change in order, and signs
-//! of life. Only the leader serves watchers, so that what they see is not old.
+//! Serves one watcher: a snapshot if needed, then each change in order, with heartbeats in between.
+//! Only the leader serves watchers, so that they do not receive stale state.
 
 use crate::{hub::Next, service::Context};
 use openraft::ServerState;
@@ -12,9 +12,9 @@ use shardline_meta_client::{
 use shardline_model::{catalog::Catalog, id::Epoch};
 use std::time::Duration;
 
-/// A watcher hears something at least this often.
+/// Maximum interval between events sent to a watcher.
 const ALIVE_INTERVAL: Duration = Duration::from_millis(500);
-/// A watcher that takes longer for one frame is dropped; it comes back and gets a snapshot.
+/// Timeout for sending one frame. A slower watcher is dropped; it reconnects for a snapshot.
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
 impl Context {
@@ -47,7 +47,7 @@ impl Context {
                     have = Some(catalog.epoch);
                 }
                 Next::Nothing => {
-                    // The bell's other end lives in the machine.
+                    // The sender lives in the state machine, so the channel never closes.
                     let rung = tokio::time::timeout(ALIVE_INTERVAL, bell.changed()).await;
                     if let (Err(_), Some(epoch)) = (rung, have) {
                         send(&mut frames, &WatchEvent::Alive { epoch }).await?;
@@ -80,7 +80,7 @@ impl Context {
         Ok(())
     }
 
-    /// Whether this node leads and a majority has heard from it lately.
+    /// Whether this node is the leader and a majority has acknowledged it recently.
     fn leads(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();

@@ -5,66 +5,65 @@ use shardline_backend::config::{BackendAccount, ReadFrom};
 use shardline_wire::{forwarded::Network, tls::Roots};
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-/// What a proxy is started with.
+/// Startup configuration of a proxy.
 #[derive(Clone, Debug)]
 pub struct ProxyConfig {
-    /// Where clients connect. Port 0 takes a free port.
+    /// The listen address for clients. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// A Unix socket for clients on this machine.
+    /// The Unix socket for local clients, if any.
     pub socket: Option<PathBuf>,
-    /// How the connections of clients are encrypted.
+    /// TLS settings for client connections.
     pub tls: ClientTls,
-    /// Certificates (PEM) of the authorities that sign those of clients; without it clients show none.
+    /// CA certificates (PEM) for client certificates. With `None`, clients present none.
     pub client_authority: Option<String>,
-    /// The account on the shards' servers.
+    /// The account used to connect to the shards.
     pub backend: BackendAccount,
-    /// What proves the shards' servers where they are reached over TCP; without it nothing is encrypted there.
+    /// Root certificates that verify shard servers over TCP. `None` disables backend TLS.
     pub backend_roots: Option<Roots>,
-    /// The version in the greeting; drivers branch on it.
+    /// The version string in the handshake; drivers branch on it.
     pub server_version: String,
-    /// Whether all shards are known to be MariaDB's, which tell clients more of columns than their types.
+    /// Whether all shards are known to run MariaDB, which sends extended column metadata.
     pub extended_metadata: bool,
-    /// Limits.
+    /// Limits on memory, connections and waits.
     pub limits: Limits,
-    /// Threads that serve sessions, each with an event loop of its own; see
-    /// [`usual_workers`].
+    /// Number of session threads, each with its own event loop; see [`usual_workers`].
     pub workers: usize,
     /// How long a drain waits for open transactions.
     pub drain_timeout: Duration,
-    /// What reads of sessions see that have not set it.
+    /// Default read consistency level of sessions.
     pub read_consistency: ReadConsistency,
-    /// Which servers sessions read from that have not set it.
+    /// Default choice of servers that sessions read from.
     pub read_from: ReadFrom,
-    /// Whether LOAD DATA LOCAL INFILE may ask clients for files.
+    /// Whether LOAD DATA LOCAL INFILE may request files from clients.
     pub local_infile: bool,
-    /// Load balancers that may say for whom they connect, by the PROXY protocol.
+    /// Load balancers trusted to send the client's address with the PROXY protocol.
     pub forwarders: Vec<Network>,
-    /// Whether binlogs are read to prove that transactions over several shards are whole.
+    /// Whether to read binlogs to verify that distributed transactions are atomic.
     pub auditor: bool,
-    /// From here on a statement is listed as slow.
+    /// Latency at or above which a statement is listed as slow.
     pub slow_from: Duration,
-    /// The collector that somebody takes statements of traces to; None keeps none.
+    /// The collector that traced statements are exported to. `None` disables tracing.
     pub traces_to: Option<String>,
-    /// What operators ask of the cluster in SQL; None refuses it.
+    /// Handler for cluster operations issued in SQL. `None` rejects them.
     pub operations: Option<Arc<dyn Operations>>,
 }
 
-/// What a session's reads see of transactions over several shards.
+/// How a session's reads see distributed transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadConsistency {
-    /// Each shard's own isolation.
+    /// Only each shard's own isolation applies.
     #[default]
     Local,
-    /// Nothing that is not decided.
+    /// Reads never see changes of an in-doubt transaction.
     Committed,
-    /// Nothing in part.
+    /// Reads see each distributed transaction completely or not at all.
     Atomic,
-    /// All of one moment, at which no commit is admitted anywhere.
+    /// Reads use one consistent snapshot, taken while no proxy admits commits.
     Strict,
 }
 
 impl ReadConsistency {
-    /// As it is written.
+    /// Returns the level's name as used in settings.
     pub fn name(self) -> &'static str {
         match self {
             ReadConsistency::Local => "local",
@@ -74,7 +73,7 @@ impl ReadConsistency {
         }
     }
 
-    /// The level of this name.
+    /// Parses a level name, ignoring case.
     pub fn of(name: &str) -> Option<Self> {
         use ReadConsistency::{Atomic, Committed, Local, Strict};
         let all = [Local, Committed, Atomic, Strict];
@@ -82,7 +81,7 @@ impl ReadConsistency {
     }
 }
 
-/// TLS towards clients.
+/// TLS mode for client connections.
 #[derive(Clone, Debug, Default)]
 pub enum ClientTls {
     /// Not offered.
@@ -94,52 +93,52 @@ pub enum ClientTls {
         /// Private key.
         key: PathBuf,
     },
-    /// Offered with a certificate that is made at the start and signed by itself: it
-    /// encrypts, and proves nothing about who answers.
+    /// Offered with a self-signed certificate generated at startup. This encrypts the connection
+    /// but does not authenticate the proxy.
     #[default]
     SelfSigned,
 }
 
-/// What bounds the proxy's memory, connections and waits.
+/// Limits on the proxy's memory, connections and waits.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Client connections at once.
+    /// Maximum number of concurrent client connections.
     pub client_connections_max: usize,
-    /// Connections to one shard at once.
+    /// Maximum number of connections to one shard.
     pub backend_connections_max: usize,
-    /// Statements that may wait for a connection of one shard at once.
+    /// Maximum number of statements waiting for a connection to one shard.
     pub backend_waiters_max: usize,
     /// How long a statement waits for a connection.
     pub checkout_timeout: Duration,
-    /// How long a statement waits while a shard that has replicas has no primary that answers.
+    /// How long a statement waits when a shard with replicas has no reachable primary.
     pub unreachable_wait: Duration,
-    /// How long connecting to a shard may take.
+    /// Timeout for connecting to a shard.
     pub connect_timeout: Duration,
-    /// Bytes of one command.
+    /// Maximum size of one command, in bytes.
     pub packet_bytes_max: usize,
-    /// Prepared statements of one session.
+    /// Maximum number of prepared statements per session.
     pub statements_max: usize,
-    /// Bytes of the texts and long data of one session's prepared statements.
+    /// Maximum bytes of SQL text and long data in one session's prepared statements.
     pub statement_bytes_max: usize,
-    /// Cursors that one session may have open.
+    /// Maximum number of open cursors per session.
     pub cursors_max: usize,
-    /// Bytes of the rows that one cursor may keep in its file.
+    /// Maximum size of one cursor's spool file, in bytes.
     pub cursor_bytes_max: u64,
-    /// Bytes that one statement may keep while it merges.
+    /// Maximum memory for one statement's merge, in bytes.
     pub merge_bytes_max: usize,
-    /// Rows that one statement may bring to one server.
+    /// Maximum number of rows that one statement may materialize on a compute node.
     pub compute_rows_max: usize,
-    /// Bytes of them.
+    /// Maximum bytes that one statement may materialize on a compute node.
     pub compute_bytes_max: usize,
-    /// How long bringing them may take.
+    /// Timeout for materializing a statement's rows.
     pub compute_timeout: Duration,
     /// An idle session is closed after this time, unless it set `wait_timeout`.
     pub idle_timeout: Duration,
-    /// How long the handshake may take.
+    /// Timeout for the client handshake.
     pub handshake_timeout: Duration,
-    /// Numbers that are fetched at once from a table's sequence.
+    /// Number of AUTO_INCREMENT values reserved at a time from a table's sequence.
     pub sequence_block: u64,
-    /// Statements that may wait at once for units that change their shard.
+    /// Maximum number of statements waiting for a cutover.
     pub held_statements_max: usize,
 }
 
@@ -196,9 +195,9 @@ impl ProxyConfig {
     }
 }
 
-/// Half of the processors, at least one: the kernel's share of a statement, its network
-/// work and its wake-ups, runs beside the threads, and a thread that is seldom idle needs
-/// fewer wake-ups for a statement. `docs/decisions` has the measurement.
+/// Returns the default number of session threads: half the CPUs, and at least one. The kernel's
+/// network and wake-up work runs on the other CPUs, and a thread that is seldom idle needs fewer
+/// wake-ups per statement.
 pub fn usual_workers() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1))
 }

@@ -1,8 +1,7 @@
-//! The one module that knows MySQL's error numbers, SQLSTATEs, the retry class and the
-//! metric of each error that the proxy itself tells a client. Errors of a backend pass
-//! through as the server sent them ([`SqlError::from_server`]).
+//! Defines the MySQL error number, SQLSTATE, retry class and metric label of every error that the
+//! proxy itself returns. Backend errors pass through unchanged ([`SqlError::from_server`]).
 //!
-//! Every text says what failed, where, why, and what to do.
+//! Every message says what failed, where, why, and what to do.
 
 mod accounts;
 mod cluster;
@@ -12,7 +11,7 @@ mod reads;
 
 use shardline_router::plan::Refusal;
 
-/// Numbers of MySQL that the code compares with.
+/// MySQL error numbers that the code checks for.
 pub mod number {
     /// ER_TABLE_EXISTS_ERROR.
     pub const TABLE_EXISTS: u16 = 1050;
@@ -24,24 +23,24 @@ pub mod number {
     pub const LOCK_DEADLOCK: u16 = 1213;
     /// Lock wait timeout; the server rolled the statement back.
     pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
-    /// A statement that was killed.
+    /// ER_QUERY_INTERRUPTED: the statement was killed.
     pub const QUERY_INTERRUPTED: u16 = 1317;
-    /// Not supported here.
+    /// ER_NOT_SUPPORTED_YET.
     pub const NOT_SUPPORTED: u16 = 1235;
-    /// DROP VIEW of a view that is not there.
+    /// DROP VIEW of a view that does not exist.
     pub const UNKNOWN_VIEW: u16 = 4092;
 }
 
-/// What a client may do after an error.
+/// Whether and how a client may retry after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryClass {
-    /// The statement is wrong or not possible: the same again gives the same.
+    /// The statement is invalid or impossible; a retry fails the same way.
     Never,
-    /// Nothing of the statement remains: it may be sent again.
+    /// The statement had no effect and can be retried.
     Statement,
-    /// Nothing of the transaction remains: it may be run again from its start.
+    /// The transaction was rolled back and can be retried from the start.
     Transaction,
-    /// It is not known whether the change was made: look before sending it again.
+    /// The outcome is unknown; check whether the change was applied before retrying.
     Unknown,
 }
 
@@ -53,23 +52,23 @@ pub struct SqlError {
     pub number: u16,
     /// SQLSTATE.
     pub state: [u8; 5],
-    /// The text, as bytes in the session's character set.
+    /// The message, encoded in the session's character set.
     pub message: Vec<u8>,
-    /// What the client may do.
+    /// Whether and how the client may retry.
     pub retry: RetryClass,
     /// The value of the `error` label of `shardline_proxy_errors_total`.
     pub metric: &'static str,
 }
 
 impl SqlError {
-    /// An error that a backend answered, unchanged.
+    /// Wraps an error from a backend, unchanged.
     pub fn from_server(number: u16, state: [u8; 5], message: Vec<u8>) -> Self {
         let retry =
             if state.starts_with(b"40") { RetryClass::Transaction } else { RetryClass::Never };
         SqlError { number, state, message, retry, metric: "backend" }
     }
 
-    /// Whether a backend said it.
+    /// Whether the error came from a backend.
     pub fn is_from_server(&self) -> bool {
         self.metric == "backend"
     }
@@ -109,13 +108,13 @@ impl SqlError {
             "too_many_connections",
             RetryClass::Statement,
             format!(
-                "Too many connections: this proxy serves at most {limit} clients. Close idle \
-                 connections, or raise limits.client_connections_max"
+                "Too many connections: this proxy accepts at most {limit} clients. Close idle \
+                 connections, or raise limits.sessions_max"
             ),
         )
     }
 
-    /// SHOW GRANTS for an account that there is not.
+    /// SHOW GRANTS for an account that does not exist.
     pub fn no_such_grant(user: &str, host: &str) -> Self {
         Self::new(
             1141,
@@ -137,7 +136,7 @@ impl SqlError {
         )
     }
 
-    /// A statement needs a database and none is chosen.
+    /// A statement needs a default database and none is selected.
     pub fn no_database() -> Self {
         Self::new(1046, b"3D000", "no_database", RetryClass::Never, "No database selected".into())
     }
@@ -149,7 +148,7 @@ impl SqlError {
             b"08S01",
             "unknown_command",
             RetryClass::Never,
-            format!("Unknown command: 0x{command:02x} is not served by this proxy"),
+            format!("Unknown command: 0x{command:02x} is not supported by this proxy"),
         )
     }
 
@@ -164,7 +163,7 @@ impl SqlError {
         )
     }
 
-    /// Text with bytes that are no characters of the client's character set.
+    /// SQL text contains bytes that are invalid in the client's character set.
     pub fn invalid_characters(charset: &str) -> Self {
         Self::new(
             1300,
@@ -172,13 +171,13 @@ impl SqlError {
             "invalid_characters",
             RetryClass::Never,
             format!(
-                "Invalid {charset} character string: it has bytes that are no characters there. Write \
-                 them as a hexadecimal literal (x'..') or as a binary parameter, or SET NAMES utf8mb4"
+                "Invalid {charset} character string. Send binary data as a hexadecimal literal \
+                 (x'..') or a binary parameter, or use SET NAMES utf8mb4"
             ),
         )
     }
 
-    /// Packets whose numbers do not follow each other.
+    /// A packet has an unexpected sequence number.
     pub fn packets_out_of_order() -> Self {
         Self::new(
             1156,
@@ -197,27 +196,27 @@ impl SqlError {
             "packet_too_large",
             RetryClass::Never,
             format!(
-                "Got a packet bigger than 'max_allowed_packet' bytes: this proxy takes {limit}. \
-                 Send less at a time, or raise limits.packet_bytes_max"
+                "Got a packet bigger than 'max_allowed_packet' bytes: this proxy's limit is \
+                 {limit} bytes. Send less data at a time, or raise limits.packet_bytes_max"
             ),
         )
     }
 
-    /// LOAD DATA LOCAL INFILE without leave.
+    /// LOAD DATA LOCAL INFILE is disabled in the cluster or the client.
     pub fn local_infile_off() -> Self {
         Self::new(
             4166,
             b"HY000",
             "local_infile_off",
             RetryClass::Never,
-            "The used command is not allowed: the cluster or the client has LOCAL INFILE turned off. Set \
-             settings.local_infile to true in cluster.yaml, and turn it on in the client (--local-infile=1, \
-             allowLoadLocalInfile=true and the like)"
+            "The used command is not allowed: LOCAL INFILE is disabled in the cluster or the \
+             client. Set settings.local_infile to true in cluster.yaml, and enable it in the \
+             client (for example, --local-infile=1 or allowLoadLocalInfile=true)"
                 .into(),
         )
     }
 
-    /// A line of a file that does not end.
+    /// A line of a LOAD DATA file exceeds the packet size limit.
     pub fn line_too_long(limit: usize) -> Self {
         Self::new(
             1153,
@@ -225,8 +224,8 @@ impl SqlError {
             "line_too_long",
             RetryClass::Never,
             format!(
-                "A line of the file has more than {limit} bytes. Check LINES TERMINATED BY, or raise \
-                 limits.packet_bytes_max"
+                "A line in the file is longer than {limit} bytes. Check LINES TERMINATED BY, or \
+                 raise limits.packet_bytes_max"
             ),
         )
     }
@@ -236,7 +235,7 @@ impl SqlError {
         Self::new(1065, b"42000", "empty_query", RetryClass::Never, "Query was empty".into())
     }
 
-    /// KILL of a connection that is not here.
+    /// KILL of a connection id that does not exist.
     pub fn unknown_thread(id: u64) -> Self {
         Self::new(
             1094,
@@ -280,14 +279,14 @@ impl SqlError {
         )
     }
 
-    /// The proxy is going down.
+    /// The proxy is shutting down.
     pub fn shutting_down() -> Self {
         Self::new(
             1053,
             b"08S01",
             "shutdown",
             RetryClass::Statement,
-            "Server shutdown in progress: this proxy is being drained. Connect again".into(),
+            "Server shutdown in progress: this proxy is draining. Reconnect and retry".into(),
         )
     }
 
@@ -302,7 +301,7 @@ impl SqlError {
         )
     }
 
-    /// Too many prepared statements, or too many bytes of them.
+    /// The session's prepared statements exceed the count or size limit.
     pub fn too_many_statements(limit: usize) -> Self {
         Self::new(
             1461,
@@ -316,7 +315,7 @@ impl SqlError {
         )
     }
 
-    /// A text that PREPARE does not take.
+    /// A statement that cannot be prepared.
     pub fn not_preparable() -> Self {
         Self::new(
             1295,
@@ -327,7 +326,7 @@ impl SqlError {
         )
     }
 
-    /// An EXECUTE whose parameters do not fit.
+    /// An EXECUTE whose parameters do not match the statement.
     pub fn wrong_arguments(operation: &str) -> Self {
         Self::new(
             1210,
@@ -341,7 +340,7 @@ impl SqlError {
 
 /// Errors about statements.
 impl SqlError {
-    /// A plan that says no.
+    /// Converts a planner refusal, appending its hint to the message.
     pub fn refused(refusal: &Refusal) -> Self {
         let message = if refusal.hint.is_empty() {
             refusal.reason.clone()
@@ -351,18 +350,18 @@ impl SqlError {
         Self::new(refusal.code, sqlstate_of(refusal.code), "refused", RetryClass::Never, message)
     }
 
-    /// Not supported, with the reason and the way out.
+    /// An unsupported statement, with the reason and a workaround.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
         let refusal = Refusal::new(number::NOT_SUPPORTED, reason, hint);
         Self::refused(&refusal)
     }
 
-    /// A row that no shard may have.
+    /// A row whose shard key maps to no shard.
     pub fn no_owner(table: &str) -> Self {
         Self::refused(&Refusal::new(
             1526,
-            format!("Table '{table}' has no shard for the key of a row"),
-            "add a range or a list of values (or DEFAULT) for it to the table's placement",
+            format!("Table '{table}' has no shard for a row's shard key value"),
+            "add a range or list (or DEFAULT) that covers the value to the table's placement",
         ))
     }
 
@@ -377,7 +376,7 @@ impl SqlError {
         )
     }
 
-    /// CREATE TABLE of what is there.
+    /// CREATE TABLE of a table that already exists.
     pub fn table_exists(table: &str) -> Self {
         Self::new(
             1050,
@@ -388,7 +387,7 @@ impl SqlError {
         )
     }
 
-    /// DROP of a table that is not there.
+    /// DROP of a table that does not exist.
     pub fn unknown_table(names: &str) -> Self {
         Self::new(
             1051,
@@ -399,7 +398,7 @@ impl SqlError {
         )
     }
 
-    /// A table where a view is wanted, or the other way round.
+    /// A table where a view is expected, or vice versa.
     pub fn wrong_object(database: &str, name: &str, wanted: &str) -> Self {
         let text = format!("'{database}.{name}' is not of type '{wanted}'");
         Self::new(1347, b"HY000", "wrong_object", RetryClass::Never, text)
@@ -411,13 +410,13 @@ impl SqlError {
         Self::new(1965, b"42S02", "is_a_view", RetryClass::Never, text)
     }
 
-    /// DROP VIEW of a view that is not there.
+    /// DROP VIEW of a view that does not exist.
     pub fn unknown_view(names: &str) -> Self {
         let text = format!("Unknown VIEW: '{names}'");
         Self::new(number::UNKNOWN_VIEW, b"42S02", "unknown_view", RetryClass::Never, text)
     }
 
-    /// CREATE DATABASE of a database that is there.
+    /// CREATE DATABASE of a database that already exists.
     pub fn database_exists(name: &str) -> Self {
         Self::new(
             1007,
@@ -428,7 +427,7 @@ impl SqlError {
         )
     }
 
-    /// DROP of a database that is not there.
+    /// DROP of a database that does not exist.
     pub fn no_database_to_drop(name: &str) -> Self {
         Self::new(
             1008,
@@ -446,11 +445,11 @@ impl SqlError {
             b"42000",
             "protected_database",
             RetryClass::Never,
-            format!("Access denied to database '{name}': it belongs to the system"),
+            format!("Access denied to database '{name}': it is a system database"),
         )
     }
 
-    /// A sharding declaration that the catalog does not take.
+    /// A sharding declaration that the catalog rejects.
     pub fn invalid_sharding(reason: String) -> Self {
         Self::new(1235, b"42000", "invalid_sharding", RetryClass::Never, reason)
     }
@@ -466,16 +465,16 @@ impl SqlError {
         )
     }
 
-    /// What a server would say of a procedure that it runs.
+    /// An error that a server would raise while running a stored procedure.
     pub(crate) fn of_program(number: u16, state: &[u8; 5], text: &str) -> Self {
         Self::new(number, state, "procedure", RetryClass::Never, text.to_owned())
     }
 
-    /// Statements or procedure calls run inside one another too deeply; a server's stack overrun.
+    /// Statements or procedure calls are nested too deeply; reported as a server's stack overrun.
     pub(crate) fn nested_too_deeply(limit: u16) -> Self {
         let text = format!(
-            "Thread stack overrun: more than {limit} statements and procedure calls are nested; \
-             look for a block or procedure that executes itself"
+            "Thread stack overrun: more than {limit} nested statements and procedure calls; \
+             check for a block or procedure that calls itself"
         );
         Self::of_program(1436, b"HY000", &text)
     }
@@ -491,11 +490,11 @@ impl SqlError {
         )
     }
 
-    /// SET GLOBAL.
+    /// SET GLOBAL, which the proxy does not support.
     pub fn global_variable(variable: &str) -> Self {
         Self::not_supported(
             format!("SET GLOBAL {variable} would change one server and not the cluster"),
-            "set it on every shard's server in its configuration, or use SET SESSION here",
+            "set it in the configuration of every shard's server, or use SET SESSION",
         )
     }
 
@@ -527,23 +526,23 @@ impl SqlError {
         Self::new(1038, b"HY001", "result_too_large", RetryClass::Never, reason)
     }
 
-    /// The same of a merge that has given no row, where one server may still answer.
+    /// A merge failed before sending any row, so the query can fall back to a compute plan.
     pub fn unmerged(reason: String) -> Self {
         Self { metric: "unmerged", ..Self::result_too_large(reason) }
     }
 
-    /// Whether it is that.
+    /// Whether this error was created by [`SqlError::unmerged`].
     pub fn is_unmerged(&self) -> bool {
         self.metric == "unmerged"
     }
 
-    /// Something that must not happen did, and the statement was given up.
+    /// An unexpected condition aborted the statement.
     pub fn internal(reason: impl Into<String>) -> Self {
         Self::new(1105, b"HY000", "internal", RetryClass::Unknown, reason.into())
     }
 }
 
-/// The SQLSTATE of a number that a plan or the model chose.
+/// Returns the SQLSTATE for an error number chosen by the planner or the model.
 fn sqlstate_of(number: u16) -> &'static [u8; 5] {
     match number {
         167 => b"22003",

@@ -1,5 +1,5 @@
-//! Running plans on shards: one shard's answer forwarded as it is, several shards' rows
-//! merged or brought to one server, writes in parts.
+//! Plan execution: forwards one shard's response unchanged, merges rows from several shards or
+//! materializes them on a compute node, and runs writes on each shard they affect.
 
 pub(crate) mod answer;
 mod aside;
@@ -42,14 +42,14 @@ use shardline_wire::{capability::Capabilities, session_track::SessionChange};
 use std::sync::Arc;
 use transaction::{Transaction, branches, named_lock, spread::Spread, written::Written};
 
-/// Where a result stands among the results of one command.
+/// The position of a result among the results of one command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     /// The command has one result.
     Only,
-    /// Others come after it.
+    /// More results follow.
     MoreFollow,
-    /// Others came before it, none comes after it.
+    /// The last of several results.
     Last,
 }
 
@@ -57,30 +57,30 @@ pub(crate) enum Position {
 /// and cannot plan a statement.
 pub(crate) struct Executor {
     pub(crate) shared: Arc<Shared>,
-    /// The thread that serves the session.
+    /// The worker thread that serves the session.
     pub(crate) seat: Seat,
     pub(crate) registration: Registration,
-    /// What the session has set on the servers.
+    /// The session state that is applied to backend connections.
     pub(crate) state: SessionState,
-    /// How statements are read, from `sql_mode`.
+    /// The parsing options from `sql_mode`.
     pub(crate) mode: SqlMode,
-    /// Variables of Shardline's own.
+    /// The `shardline_*` session variables.
     pub(crate) settings: Settings,
-    /// LAST_INSERT_ID() and its kin.
+    /// The values of LAST_INSERT_ID(), FOUND_ROWS(), ROW_COUNT() and other session functions.
     pub(crate) values: SessionValues,
-    /// `timestamp` is set for the running statement, and not by the client.
+    /// Whether the proxy, not the client, has set `timestamp` for the running statement.
     pub(crate) has_moment: bool,
     pub(crate) transaction: Transaction,
     pub(crate) branches: branches::Branches,
-    /// What the open transaction has written.
+    /// The write set of the open transaction.
     pub(crate) written: Written,
-    /// The same once it is on several shards.
+    /// The tracking state of a multi-shard transaction.
     pub(crate) spread: Spread,
-    /// What replicas must show it at least.
+    /// The minimum freshness required of replicas.
     pub(crate) seen: transaction::freshness::Seen,
-    /// Its last commit on several shards.
+    /// The id of the session's last distributed commit.
     pub(crate) last_xid: Option<Xid>,
-    /// The catalog of a read that several shards have not all begun to answer.
+    /// The catalog snapshot of a cross-shard read, held until every shard starts to respond.
     pub(crate) in_use: Option<Arc<Catalog>>,
     pub(crate) temporary: transaction::temporary::Temporary,
     pub(crate) named_locks: named_lock::NamedLocks,
@@ -88,7 +88,7 @@ pub(crate) struct Executor {
     pub(crate) diagnostics: Diagnostics,
     /// The running statement, for statistics.
     pub(crate) observed: Observed,
-    /// What the rows of the running statement add up to, when it is checked.
+    /// The checksum of the running statement's result, during a self-check.
     pub(crate) summed: Option<Box<Summed>>,
     /// Changes of session state that the next OK packet reports.
     pub(crate) tracked: Vec<SessionChange>,
@@ -139,7 +139,7 @@ impl Executor {
         }
     }
 
-    /// What the session needs of its backend connections.
+    /// Returns the session's requirements for a backend connection.
     pub(crate) fn wanted(&self) -> Wanted {
         Wanted { worker: self.seat.worker(), ..self.class().into() }
     }
@@ -155,7 +155,7 @@ impl Executor {
         }
     }
 
-    /// The catalog as it is now: taken once for each statement.
+    /// Returns the current catalog snapshot. Each statement takes one.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.shared.meta.catalog()
     }

@@ -1,8 +1,6 @@
-//! Sessions, backend pools, execution, merge and transactions: the data plane, which
-//! clients take for one MySQL server. Modules in reading order.
+//! The data plane, which clients take for one MySQL server. A module imports only the modules that
+//! are listed after it.
 
-pub mod config;
-pub mod error;
 pub mod server;
 
 pub mod session;
@@ -10,8 +8,14 @@ pub mod session;
 mod execute;
 
 pub mod cluster;
-pub mod operations;
+
+pub mod config;
+
 pub mod telemetry;
+
+pub mod error;
+
+pub mod operations;
 
 pub use config::{ClientTls, Limits, ProxyConfig};
 pub use server::{Proxy, ProxyError};

@@ -1,53 +1,53 @@
-//! What operators ask of the cluster in SQL and what is not the proxy's own to do: jobs, shards, the moving
-//! of data. Whoever builds the proxy puts it in; a proxy without it says so.
+//! The interface to cluster operations that are issued in SQL but implemented outside the proxy:
+//! jobs, shards and data moves. The embedding binary supplies it; without it they fail.
 
 use std::{fmt, future::Future, pin::Pin, sync::Arc};
 
-/// What comes of an operation.
+/// The future result of an operation.
 pub type Answer = Pin<Box<dyn Future<Output = Result<OperationTable, OperationRefusal>> + Send>>;
 
 /// The operations of a cluster.
 pub trait Operations: Send + Sync + fmt::Debug {
-    /// `CALL shardline.procedure(arguments)`. What it began goes on when the caller goes away.
+    /// Runs `CALL shardline.procedure(arguments)`. Work it starts outlives the caller.
     fn call(self: Arc<Self>, caller: Caller, procedure: String, arguments: Vec<String>) -> Answer;
 
-    /// The rows of a table of the database `shardline`, as they are now.
+    /// Returns the current rows of a table in the `shardline` database.
     fn table(self: Arc<Self>, table: VirtualTable) -> Answer;
 
-    /// The same without rows.
+    /// Returns the columns of a table in the `shardline` database, without rows.
     fn columns(&self, table: VirtualTable) -> OperationTable;
 }
 
-/// Who calls a procedure.
+/// The caller of a procedure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// The account.
+    /// The user name.
     pub user: String,
-    /// Its client's address.
+    /// The client's address.
     pub host: String,
 }
 
 /// The tables of the database `shardline`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VirtualTable {
-    /// Long work.
+    /// Long-running cluster jobs.
     Jobs,
-    /// Units on their way.
+    /// Data moves in progress.
     Moves,
     /// Shards.
     Shards,
     /// Sessions of this proxy.
     Sessions,
-    /// What statements cost here.
+    /// Statement statistics of this proxy, by digest.
     TopSql,
-    /// Slow statements here.
+    /// Slow statements of this proxy.
     SlowSql,
-    /// Alarms, with those of the last days that are over.
+    /// Active alarms, and those resolved in the last few days.
     Alarms,
 }
 
 impl VirtualTable {
-    /// The table of a name, without regard to case.
+    /// Looks up a table by name, ignoring case.
     pub fn of(name: &str) -> Option<Self> {
         let all = [
             ("jobs", Self::Jobs),
@@ -62,29 +62,29 @@ impl VirtualTable {
     }
 }
 
-/// One column.
+/// A column of an [`OperationTable`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationColumn {
-    /// Its name.
+    /// The column name.
     pub name: String,
     /// Whether its values are numbers.
     pub is_number: bool,
 }
 
-/// Rows of texts; None is NULL.
+/// The result set of an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OperationTable {
     /// The columns.
     pub columns: Vec<OperationColumn>,
-    /// The rows, each with a value for every column.
+    /// The rows, each with a value for every column; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
 }
 
-/// Why something was not done.
+/// Why an operation was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationRefusal {
-    /// What is in the way.
+    /// The cause of the rejection.
     pub reason: String,
-    /// What to do.
+    /// A suggested fix, if any.
     pub hint: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! The proxy's front: listeners, logins, the lease, and the drain at the end.
+//! The proxy server: listeners, logins, the lease, and draining at shutdown.
 
 pub mod advice;
 mod clients;
@@ -49,60 +49,60 @@ use std::{
 };
 use tokio::net::{TcpListener, UnixListener};
 
-/// Prepared statements that one backend connection keeps.
+/// Maximum number of prepared statements cached per backend connection.
 const BACKEND_STATEMENTS_MAX: usize = 512;
-/// How often it is looked whether old catalogs are still in use.
+/// Interval between checks of whether old catalogs are still in use.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a new lease is looked for, which knows of no catalog yet.
+/// Interval between checks for a new lease, which has not acknowledged any catalog yet.
 const LEASE_INTERVAL: Duration = Duration::from_secs(1);
-/// A listener that cannot accept (no file descriptors) waits so long.
+/// Delay after a failed accept, for example when file descriptors run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Why a proxy does not start.
+/// Why a proxy failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
-    /// An address cannot be listened on.
+    /// A listener cannot be bound.
     #[error("cannot listen for clients on {address}")]
     Listen {
         /// The address or path.
         address: String,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
-    /// The threads of the sessions cannot be started.
-    #[error("cannot start the threads that serve sessions")]
+    /// The session threads cannot be started.
+    #[error("cannot start the session threads")]
     Threads(#[source] io::Error),
-    /// The metadata service gives no lease.
-    #[error("cannot take a lease for this proxy")]
+    /// The metadata service did not grant a lease.
+    #[error("cannot acquire a lease for this proxy")]
     Lease(#[source] LeaseError),
-    /// The incarnation cannot begin.
-    #[error("cannot make the account of this proxy")]
+    /// The incarnation's backend account cannot be set up.
+    #[error("cannot create this proxy's backend account")]
     Incarnation(#[source] SetupError),
     /// A TLS file cannot be read.
     #[error("cannot read {path}")]
     TlsFile {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         #[source]
         source: io::Error,
     },
     /// TLS cannot be set up.
     #[error("cannot set up TLS for clients")]
     Tls(#[source] TlsError),
-    /// No certificate can be made.
-    #[error("cannot make a self-signed certificate: {reason}")]
+    /// The self-signed certificate cannot be generated.
+    #[error("cannot generate a self-signed certificate: {reason}")]
     Certificate {
-        /// Why.
+        /// The generator's error message.
         reason: String,
     },
-    /// The keys for logins cannot be made.
-    #[error("cannot prepare for logins")]
+    /// The authentication keys cannot be generated.
+    #[error("cannot initialize client authentication")]
     Login(#[source] ServerConfigError),
 }
 
-/// A proxy that listens and does not serve yet.
+/// A proxy whose listeners are bound but which is not serving yet.
 pub struct Proxy {
     shared: Arc<Shared>,
     tcp: TcpListener,
@@ -112,7 +112,7 @@ pub struct Proxy {
 }
 
 impl ProxyConfig {
-    /// Listens, takes a lease and makes the pools.
+    /// Binds the listeners, acquires a lease and creates the pools.
     ///
     /// # Errors
     /// See [`ProxyError`].
@@ -234,13 +234,12 @@ fn read(path: &Path) -> Result<Vec<u8>, ProxyError> {
     std::fs::read(path).map_err(|source| ProxyError::TlsFile { path: path.to_owned(), source })
 }
 
-/// A socket file that a killed process left behind is taken away first; a live one is in
-/// use.
+/// Binds a Unix socket, first removing a stale socket file. A live socket is an error.
 fn bind_socket(path: &Path) -> io::Result<UnixListener> {
     if std::os::unix::net::UnixStream::connect(path).is_ok() {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    // Any other file stays, and makes the bind fail.
+    // Any other kind of file is left in place and makes the bind fail.
     let is_socket = std::os::unix::fs::FileTypeExt::is_socket;
     if std::fs::symlink_metadata(path).is_ok_and(|found| is_socket(&found.file_type())) {
         std::fs::remove_file(path)?;
@@ -254,17 +253,17 @@ fn registration(address: SocketAddr) -> ProxyRegistration {
 }
 
 impl Proxy {
-    /// What others in this process may see of it.
+    /// Returns a handle for other components in this process.
     pub fn inside(&self) -> Inside {
         Inside::new(self.shared.clone())
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Tells under which lease the proxy serves, while it does.
+    /// Returns a function that gives the proxy's incarnation while its lease is valid.
     pub fn incarnation(&self) -> impl Fn() -> Option<Incarnation> + Send + Sync + use<> {
         let shared = self.shared.clone();
         move || {
@@ -273,11 +272,10 @@ impl Proxy {
         }
     }
 
-    /// Serves until told to stop; then open transactions may end until the drain's
-    /// deadline.
+    /// Serves until shutdown, then lets open transactions finish until the drain timeout.
     ///
     /// # Errors
-    /// None at present: what goes wrong concerns one session, or ends the process's tasks.
+    /// None: a failure either affects one session or stops the process's tasks.
     pub fn run(self, shutdown: Shutdown) -> BoxFuture<'static, Result<(), ProxyError>> {
         // The body of an async fn is compiled in the crate that polls it. Boxed, the proxy's tasks
         // get this crate's optimization level, not that of the binary.
@@ -319,7 +317,7 @@ impl Proxy {
         tracing::info!(sessions = sessions.len(), "draining");
         shared.registry.drain();
         sessions.stop_within(shared.config.drain_timeout).await;
-        // Their threads end at once: nothing is left on them.
+        // The threads have no sessions left, so they stop at once.
         let _ = tokio::task::spawn_blocking(|| workers.stop()).await;
         background.stop_within(Duration::from_secs(2)).await;
         if let Some(lease) = shared.lease.swap(None)
@@ -372,13 +370,13 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     tasks.spawn_restarting("lease", move |stop| keep_lease(shared.clone(), address, stop));
 }
 
-/// Makes a point of the statistics each second, and tells the metadata service what clients feel.
+/// Records a statistics point every second and reports client load to the metadata service.
 async fn make_points(shared: Arc<Shared>, stop: Shutdown) {
     let mut ticks = tokio::time::interval(stats::POINT_PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.or(ticks.tick()).await.is_some() {
         let (sessions, running) = (shared.registry.connected(), shared.registry.running());
-        // Only a panic is of interest here.
+        // This fault point is only used to inject a panic.
         let _ =
             shardline_txn_driver::fault::point("statistics.point", shardline_model::id::ShardId(0))
                 .await;
@@ -390,7 +388,7 @@ async fn make_points(shared: Arc<Shared>, stop: Shutdown) {
 }
 
 async fn pause(error: &io::Error) {
-    tracing::warn!(%error, "cannot accept a client");
+    tracing::warn!(%error, "cannot accept a client connection");
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
@@ -401,8 +399,8 @@ async fn accept_unix(listener: Option<&UnixListener>) -> io::Result<tokio::net::
     }
 }
 
-/// Takes a new lease whenever the old one has ended. Until then sessions refuse
-/// statements. Each lease is an incarnation of its own on the shards.
+/// Acquires a new lease whenever the old one is lost; sessions reject statements meanwhile. Each
+/// lease is a separate incarnation on the shards.
 async fn keep_lease(shared: Arc<Shared>, address: SocketAddr, stop: Shutdown) {
     loop {
         let held: Option<Arc<ProxyLease>> = shared.lease.load_full();
@@ -410,7 +408,7 @@ async fn keep_lease(shared: Arc<Shared>, address: SocketAddr, stop: Shutdown) {
             if stop.or(lease.lost()).await.is_none() {
                 return;
             }
-            tracing::error!("the lease was lost: statements are refused until there is a new one");
+            tracing::error!("lease lost; rejecting statements until a new one is acquired");
             shared.lease.store(None);
             shared.distributed.end();
         }
@@ -420,17 +418,18 @@ async fn keep_lease(shared: Arc<Shared>, address: SocketAddr, stop: Shutdown) {
                 None => return,
                 Some(Ok(lease)) => {
                     let incarnation = lease.incarnation();
-                    // First, so that no statement under it meets a connection of the old one.
+                    // Do this first, so that no statement under the new lease uses an old
+                    // connection.
                     match shared.distributed.begin(incarnation) {
                         Ok(()) => {
-                            tracing::info!(proxy = %lease.proxy_id(), %incarnation, "lease taken");
+                            tracing::info!(proxy = %lease.proxy_id(), %incarnation, "lease acquired");
                             shared.lease.store(Some(Arc::new(lease)));
                             break;
                         }
-                        Err(error) => tracing::error!(%error, "cannot begin an incarnation"),
+                        Err(error) => tracing::error!(%error, "cannot start a new incarnation"),
                     }
                 }
-                Some(Err(error)) => tracing::warn!(%error, "cannot take a lease"),
+                Some(Err(error)) => tracing::warn!(%error, "cannot acquire a lease"),
             }
             if stop.or(tokio::time::sleep(backoff.next_delay())).await.is_none() {
                 return;
@@ -439,7 +438,7 @@ async fn keep_lease(shared: Arc<Shared>, address: SocketAddr, stop: Shutdown) {
     }
 }
 
-/// Follows the catalog: pools, and the oldest version that a statement may still use.
+/// Applies catalog changes to the pools and acknowledges the oldest epoch still in use.
 async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
     let mut epochs = shared.meta.subscribe();
     let (mut applied, mut followed) = (None, Epoch::default());
@@ -453,7 +452,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         }
         drop(catalog);
         let oldest = shared.meta.oldest_in_use();
-        // Taken afterwards: it knows every hold that `oldest` knows and that still stands.
+        // Read after `oldest`, so it has every hold of that epoch that is still in force.
         let catalog = shared.meta.catalog();
         let is_held = holds::is_any(&catalog);
         let oldest = match is_held {
@@ -463,7 +462,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         drop(catalog);
         if let Some(lease) = &*shared.lease.load() {
             lease.acknowledge(oldest);
-            // A schema change is not held up half-way.
+            // A commit barrier must not catch a schema change halfway.
             if shared.schema_changes.at_rest.try_write().is_ok() {
                 lease.admits_by(newest);
                 followed = newest;

@@ -1,5 +1,5 @@
-//! One client's session: the command loop, and all state that a single server would keep
-//! for the connection. One task owns the client's socket and the backend connections.
+//! A client session: the command loop, and all the state that a single server would keep for the
+//! connection. One task owns the client's socket and the backend connections.
 
 mod attributes;
 mod bulk;
@@ -60,45 +60,45 @@ pub(crate) struct Session {
     pub(crate) exec: Executor,
     pub(crate) user: String,
     pub(crate) host: String,
-    /// The roles that it has taken on.
+    /// The active roles.
     roles: Vec<String>,
     /// The definer of the running procedure, whose privileges apply in place of the account's.
     definer: Option<String>,
-    /// Whether the account may do everything, once it was looked at.
+    /// Caches whether the account is exempt from privilege checks.
     known_rights: Option<pipeline::rights::Known>,
-    /// Subqueries of the running text are not answered first.
+    /// Disables evaluating the running statement's uncorrelated subqueries first.
     answers_whole: bool,
-    /// The running text has views written out: rights on these were looked at.
+    /// The running statement has its views inlined, and their privileges are already checked.
     views_written: bool,
-    /// The challenge of the greeting, for COM_CHANGE_USER.
+    /// The authentication challenge from the handshake, for COM_CHANGE_USER.
     scramble: Scramble,
-    /// The character set that the client writes in, where it is brought to UTF-8.
+    /// The client character set, if it is ASCII-unsafe and must be transcoded to UTF-8.
     wide: Option<Wide>,
-    /// What LOCK TABLES has locked.
+    /// The table lock that the session holds.
     table_lock: Option<statements::locked::HeldLock>,
-    /// The procedures that it runs, the innermost last.
+    /// The stack of running procedures, innermost last.
     called: Vec<TableName>,
     /// How many statements and procedure calls are running inside one another.
     nesting: u16,
     /// Rows that the running CALL has changed.
     affected: u64,
-    /// The collation of texts in the innermost one.
+    /// The default collation of string variables in the innermost procedure.
     text_collation: String,
-    /// The shards that it is on, as others see them.
+    /// The transaction's shards, as published in the session registry.
     entered: pipeline::held::Entered,
     statements: Statements,
-    /// Held by each open cursor.
+    /// Counts the open cursors: each holds a clone.
     cursors: Arc<()>,
     /// The router's buffers.
     scratch: Scratch,
     idle: IdleTimer,
-    /// When the statement ended, if the clock was read already.
+    /// When the statement ended, if the clock has already been read.
     ended: Option<Instant>,
-    /// COM_SET_OPTION may turn several statements in one command on and off.
+    /// Whether multi-statement queries are enabled. COM_SET_OPTION changes it.
     multi_statements: bool,
 }
 
-/// A client that was let in.
+/// An authenticated client.
 pub(crate) struct Admitted {
     pub(crate) client: Client,
     pub(crate) registration: Registration,
@@ -109,10 +109,10 @@ pub(crate) struct Admitted {
 }
 
 impl Session {
-    /// The session of a client that has proved who it is.
+    /// Creates the session of an authenticated client.
     ///
     /// # Errors
-    /// Its database does not exist.
+    /// The login is not allowed, or its character set or default database cannot be used.
     pub(crate) fn new(
         shared: Arc<Shared>,
         admitted: Admitted,
@@ -202,13 +202,13 @@ impl Session {
         };
         tracing::debug!(session = self.exec.registration.id, %reason, "session ended");
         self.exec.branches.clear();
-        // An idle session has room for all that it may wait for.
+        // Boxed, because an idle session's future reserves memory for everything it may await.
         if self.table_lock.is_some() && Box::pin(self.unlock_tables()).await.is_err() {
-            tracing::warn!(session = self.exec.registration.id, "its table locks stay for now");
+            tracing::warn!(session = self.exec.registration.id, "cannot release its table locks");
         }
     }
 
-    /// Counts a command that has ended.
+    /// Records statistics for a completed command.
     fn count(
         &mut self,
         command: &[u8],
@@ -220,7 +220,7 @@ impl Session {
             Ok(()) => None,
             Err(Failure::Sql(error)) => Some(error.number),
             Err(Failure::Answered) => self.exec.diagnostics.last_error(),
-            // Nobody was told.
+            // The client received no response.
             Err(Failure::Client(_)) => return,
         };
         let slow = self.exec.shared.statistics.was_slow(&self.exec.observed, ended - started);
@@ -237,7 +237,7 @@ impl Session {
         self.exec.shared.statistics.ended(self.exec.seat.worker(), &mut self.exec.observed, &end);
     }
 
-    /// The next command. A drain ends a session that is idle and outside a transaction.
+    /// Waits for the next command. A drain ends an idle session that is outside a transaction.
     async fn next_command(&mut self) -> Result<Payload, ClientLost> {
         let timeout = self.exec.settings.idle_timeout(&self.exec.shared.config.limits);
         let open = self.exec.transaction.is_open();
@@ -250,7 +250,7 @@ impl Session {
                 return Poll::Ready(Event::Command(command));
             }
             kill.watch(cx);
-            // Once more: the switch may have been thrown before it was watched.
+            // Check again: the switch may have been set before the waker was registered.
             if kill.is_draining() && !open {
                 return Poll::Ready(Event::Drained);
             }
@@ -289,15 +289,15 @@ impl Session {
         self.goodbye(told).await
     }
 
-    /// Tells the client why the connection ends, if it listens.
+    /// Sends the client a final error, if it is still reading, and closes the connection.
     async fn goodbye(&mut self, error: SqlError) -> ClientLost {
         self.exec.shared.metrics.error(&error);
         self.exec.client.queue_error(&error);
         let connection = &mut self.exec.client.connection;
         let told = async {
             connection.shutdown().await?;
-            // A client that is still sending reads the error only when its bytes are
-            // taken; closing at once would reset the connection.
+            // A client that is still sending reads the error only once its data is consumed;
+            // closing immediately would reset the connection.
             while connection.read_some().await? > 0 {
                 connection.consume(connection.buffered().len());
             }
@@ -308,7 +308,7 @@ impl Session {
         ClientLost::Told
     }
 
-    /// Sends what is left of the answer, or the error.
+    /// Sends the rest of the response, or the error.
     async fn conclude(&mut self, outcome: Result<(), Failure>) -> Result<(), ClientLost> {
         match outcome {
             Ok(()) | Err(Failure::Answered) => {}
@@ -332,5 +332,5 @@ impl Session {
     }
 }
 
-/// How long a client may take to read why its connection ends.
+/// How long a client may take to read the final error.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);

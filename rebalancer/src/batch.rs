@@ -1,45 +1,45 @@
-//! Changes of rows as the statements of one transaction. Only the last change of a row counts; what is
-//! deleted goes first, so that nothing is in the way of what is written. Pure.
+//! Converts row changes into the statements of one transaction. Only the last change to a row is
+//! applied. Deletes come first, so that they cannot conflict with the writes. No I/O.
 
 use crate::table::Table;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Bytes that a statement aims at.
+/// Target size of a statement, in bytes.
 pub(crate) const STATEMENT_BYTES: usize = 1 << 20;
-/// Keys that a condition names.
+/// Maximum number of keys in one condition.
 const KEYS_MAX: usize = 400;
 
-/// A row that is written.
+/// A row to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tuple {
-    /// `(...)`.
+    /// The row as a parenthesized value list.
     pub(crate) sql: Vec<u8>,
-    /// Its values in the unique keys that rows of other units may have, in [`Table::guards`]' order.
+    /// The row's values for the columns in [`Table::guards`], in that order.
     pub(crate) guards: Vec<String>,
 }
 
-/// What becomes of a row.
+/// The final state of a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// It is this, whatever it was.
+    /// Insert the row, or replace the existing one.
     Upsert(Tuple),
-    /// It is gone.
+    /// Delete the row.
     Delete,
 }
 
 /// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Op {
-    /// The table's number.
+    /// Index of the table within the move.
     pub(crate) table: usize,
     /// The primary key as literals.
     pub(crate) key: Vec<String>,
-    /// What becomes of it.
+    /// The final state of the row.
     pub(crate) change: Change,
 }
 
 impl Op {
-    /// About the memory that it takes.
+    /// Returns the approximate memory usage, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let key: usize = self.key.iter().map(|part| part.len() + 24).sum();
         key + 64
@@ -50,17 +50,16 @@ impl Op {
     }
 }
 
-/// A statement, and how its answer is judged.
+/// A statement, and how its result is interpreted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Statement {
-    /// It writes.
+    /// A DELETE or REPLACE.
     Write(Vec<u8>),
-    /// Rows that it gives are of other units and in the way of this table.
+    /// A collision check on the table with this index: any returned row is a conflict.
     Guard(usize, String),
 }
 
 impl Statement {
-    /// Its text.
     pub(crate) fn sql(&self) -> &[u8] {
         match self {
             Statement::Write(sql) => sql,
@@ -77,23 +76,21 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Adds a change that comes after all before.
+    /// Adds a change, replacing any earlier change to the same row.
     pub(crate) fn push(&mut self, op: Op) {
         self.bytes += op.bytes();
         self.rows.insert((op.table, op.key), op.change);
     }
 
-    /// Bytes of what was pushed.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Rows that change.
     pub(crate) fn rows(&self) -> usize {
         self.rows.len()
     }
 
-    /// The statements, in order.
+    /// Returns the statements in execution order.
     pub(crate) fn statements(&self, tables: &[Arc<Table>]) -> Vec<Statement> {
         let mut statements = Vec::new();
         for table in tables {
@@ -109,7 +106,7 @@ impl Batch {
                 .collect();
             for keys in gone.chunks(KEYS_MAX) {
                 let condition = table.any_key(keys.iter().copied());
-                // A row of other units that has the key stays.
+                // Keep a row with the same key that is outside the moving units.
                 let inside =
                     if table.guarded { format!(" AND {}", table.inside) } else { String::new() };
                 let sql = format!("DELETE FROM {} WHERE {condition}{inside}", table.sql_name);
@@ -125,7 +122,6 @@ impl Batch {
     }
 }
 
-/// The statements that write rows of one table.
 fn upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<Statement> {
     let mut statements = Vec::new();
     let mut open = Rows::default();
@@ -139,22 +135,22 @@ fn upserts<'a>(table: &Table, tuples: impl Iterator<Item = &'a Tuple>) -> Vec<St
     statements
 }
 
-/// The statements that write rows that were put together before.
+/// Returns the statements that write pre-built groups of rows.
 pub(crate) fn upserts_of(table: &Table, rows: Vec<Rows>) -> Vec<Statement> {
     rows.into_iter().flat_map(|rows| rows.statements(table)).collect()
 }
 
-/// Rows that one statement writes.
+/// The rows of one REPLACE statement.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rows {
-    /// Their tuples with commas between.
+    /// Comma-separated value lists.
     tuples: Vec<u8>,
-    /// Their values in the guarded unique keys, key after key for each row.
+    /// The values of the collision-checked unique keys, in row-major order.
     guards: Vec<String>,
     count: usize,
 }
 
-/// Rows that one statement writes at most.
+/// Maximum number of rows per statement.
 const TUPLES_MAX: usize = 10_000;
 
 impl Rows {
@@ -163,12 +159,10 @@ impl Rows {
         self.count == 0 || (self.count < TUPLES_MAX && self.tuples.len() + bytes < STATEMENT_BYTES)
     }
 
-    /// Bytes of the tuples.
     pub(crate) fn bytes(&self) -> usize {
         self.tuples.len()
     }
 
-    /// Adds a tuple.
     pub(crate) fn push(&mut self, tuple: &[u8], guards: impl Iterator<Item = String>) {
         if self.count > 0 {
             self.tuples.push(b',');
@@ -178,7 +172,7 @@ impl Rows {
         self.count += 1;
     }
 
-    /// The statements that write them.
+    /// Returns the collision checks, followed by the REPLACE statement.
     pub(crate) fn statements(self, table: &Table) -> Vec<Statement> {
         if self.count == 0 {
             return Vec::new();

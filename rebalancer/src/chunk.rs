@@ -1,34 +1,34 @@
-//! Pieces of a table in the order of its primary key, as SQL: the server alone compares keys, whatever
-//! their types and collations. Pure.
+//! Builds SQL that splits a table into primary key ranges. Only the server compares keys, so any
+//! type and collation works. No I/O.
 
 use crate::table::Table;
 
-/// Bytes of rows that a chunk aims at.
+/// Target size of a chunk, in bytes.
 const CHUNK_BYTES: f64 = (2 << 20) as f64;
-/// Rows that one chunk looks at.
+/// Bounds on the number of rows that one chunk scans.
 const ROWS: std::ops::RangeInclusive<f64> = 16.0..=100_000.0;
 
-/// A piece: keys after the first and up to the second, inclusive.
+/// A primary key range, with an exclusive lower and an inclusive upper bound.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Range {
-    /// Empty for the table's start.
+    /// Lower bound; empty for the start of the table.
     pub(crate) after: Vec<String>,
-    /// None for the table's end.
+    /// Upper bound; `None` for the end of the table.
     pub(crate) until: Option<Vec<String>>,
 }
 
-/// How many rows a chunk looks at: `share` of them move.
+/// Returns how many rows a chunk should scan if the fraction `share` of them moves.
 pub(crate) fn rows_for(row_bytes: f64, share: f64) -> u64 {
     let rows = CHUNK_BYTES / row_bytes.max(16.0) / share.max(0.001);
     rows.clamp(*ROWS.start(), *ROWS.end()) as u64
 }
 
-/// The same where clients are to be let in between: a chunk keeps a server busy for some milliseconds then.
+/// Shrinks a chunk under client load, so that it occupies a server for only milliseconds.
 pub(crate) fn smaller(rows: u64) -> u64 {
     (rows / 16).max(*ROWS.start() as u64)
 }
 
-/// The keys beyond a key, as a condition that an index can be searched by.
+/// Builds an indexable condition for the keys above or below `key`.
 fn beyond(names: &[String], key: &[String], sign: &str, last_sign: &str) -> String {
     let mut cases = Vec::with_capacity(names.len());
     for (place, (name, value)) in names.iter().zip(key).enumerate() {
@@ -58,14 +58,14 @@ impl Range {
         conditions
     }
 
-    /// A condition for the rows of the units in this piece.
+    /// Returns a condition that matches the moving rows in this range.
     pub(crate) fn inside(&self, table: &Table) -> String {
         let mut conditions = self.conditions(table);
         conditions.push(table.inside.clone());
         conditions.join(" AND ")
     }
 
-    /// Reads the rows of the units.
+    /// Returns a query for the moving rows in this range.
     pub(crate) fn select(&self, table: &Table) -> String {
         format!(
             "SELECT {} FROM {} FORCE INDEX (PRIMARY) WHERE {} ORDER BY {}",
@@ -77,8 +77,8 @@ impl Range {
     }
 }
 
-/// Finds the last key of the piece that begins after a key; none when the rest is one piece.
-/// `only_inside`: the rows counted are those of the units.
+/// Builds a query for the last key of the chunk that starts after `after`; it returns no row if the
+/// rest fits in one chunk. With `only_inside`, only moving rows count toward `rows`.
 pub(crate) fn bound(table: &Table, after: &[String], rows: u64, only_inside: bool) -> String {
     let range = Range { after: after.to_vec(), until: None };
     let conditions = if only_inside { vec![range.inside(table)] } else { range.conditions(table) };

@@ -1,6 +1,6 @@
-//! Reads the rows that are there when a move begins, piece by piece. Each piece is read right after a mark
-//! was written into the sender's log, and is written where the mark comes out of the log: changes
-//! from before the mark are in what was read, changes from after it are applied over it.
+//! The initial copy: reads the existing rows in chunks. Each chunk is read right after a marker is
+//! written to the sender's binlog, and is applied when the change stream reaches that marker.
+//! Earlier changes are already in the chunk; later ones are applied on top of it.
 
 use crate::{
     batch::Rows,
@@ -20,10 +20,10 @@ use shardline_wire::row::TextRow;
 use std::{sync::Arc, time::Instant};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Bytes of rows that a chunk has at most: then its rest is another.
+/// Maximum chunk size, in bytes. The rest of the key range becomes another chunk.
 const CHUNK_BYTES_MAX: usize = 16 << 20;
 
-/// Everything that readers and cutter need.
+/// State shared by the task that splits tables into key ranges and by the readers.
 #[derive(Clone)]
 pub(crate) struct Copy {
     pub(crate) side: Side,
@@ -33,13 +33,13 @@ pub(crate) struct Copy {
     pub(crate) units: Arc<Membership>,
     pub(crate) run: Arc<Run>,
     pub(crate) lanes: usize,
-    /// Places for chunks that are read and not yet written, and how many there are.
+    /// Permits for chunks that are read but not yet written; `places_max` in total.
     pub(crate) places: Arc<Semaphore>,
     pub(crate) places_max: u32,
     pub(crate) pace: Arc<Pace>,
 }
 
-/// A piece of a table.
+/// A primary key range of a table, copied as one or more chunks.
 #[derive(Debug)]
 pub(crate) struct Piece {
     table: usize,
@@ -48,7 +48,7 @@ pub(crate) struct Piece {
 }
 
 impl Copy {
-    /// Cuts what is not copied yet into pieces.
+    /// Splits the uncopied part of each table into key ranges.
     pub(crate) async fn cut(
         self,
         copied: Vec<Copied>,
@@ -66,7 +66,7 @@ impl Copy {
             loop {
                 let rows = if self.pace.yields() { chunk::smaller(rows) } else { rows };
                 let sql = chunk::bound(table, &after, rows, !self.units.is_computed());
-                let answer = session.one("the end of a chunk", &sql).await?;
+                let answer = session.one("finding a chunk boundary", &sql).await?;
                 let until = match answer.rows.first() {
                     Some(row) => {
                         let row: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
@@ -88,7 +88,7 @@ impl Copy {
         Ok(())
     }
 
-    /// Reads pieces until there are no more.
+    /// Reads key ranges until the channel closes.
     pub(crate) async fn read(
         self,
         place: u32,
@@ -107,11 +107,11 @@ impl Copy {
                 (after, bytes) =
                     self.chunk(&mut session, place, piece.table, piece.number, &range).await?;
                 if after.is_some() {
-                    // The answer was left in the middle.
+                    // The result was abandoned partway, so the connection is unusable.
                     session = Session::open(self.side, &self.endpoint, READING).await?;
                 }
                 if self.pace.yields() {
-                    // Clients feel the writing too, so it counts: it is over when all places are free.
+                    // Writes affect clients too, so time them: wait for all permits.
                     let written = self.places.acquire_many(self.places_max).await;
                     drop(written.map_err(|_| MoveError::Stopped)?);
                 }
@@ -121,7 +121,7 @@ impl Copy {
         }
     }
 
-    /// Reads one chunk and hands it over; the key after which to go on, and the chunk's bytes.
+    /// Reads and submits one chunk. Returns the key to resume after, if any, and the byte count.
     async fn chunk(
         &self,
         session: &mut Session,
@@ -133,7 +133,7 @@ impl Copy {
         let permit = self.places.clone().acquire_owned().await.map_err(|_| MoveError::Stopped)?;
         let mark = self.run.marks.next();
         let hand_over = self.run.expect_chunk(mark);
-        session.one("a mark in its log", &self.names.mark(place, mark)).await?;
+        session.one("writing a binlog marker", &self.names.mark(place, mark)).await?;
         fault::point("copy.marked").await?;
         let table = &self.tables[table];
         let mut lanes = Lanes::new(self.lanes);
@@ -152,7 +152,7 @@ impl Copy {
         Ok((rest, bytes))
     }
 
-    /// Reads the rows of a chunk; the last key that was read when there are too many.
+    /// Reads the rows of a chunk. Returns the last key read if it stopped at the size limit.
     async fn rows(
         &self,
         session: &mut Session,
@@ -160,7 +160,7 @@ impl Copy {
         range: &Range,
         lanes: &mut Lanes,
     ) -> Result<Option<Vec<String>>, MoveError> {
-        const WHAT: &str = "rows that move";
+        const WHAT: &str = "reading rows to copy";
         session.start_rows(WHAT, &range.select(table)).await?;
         let mut tuple = Vec::new();
         loop {
@@ -181,7 +181,7 @@ impl Copy {
     }
 }
 
-/// Rows of a chunk by lane, as statements' worth.
+/// The rows of a chunk, grouped by apply worker and then by statement.
 struct Lanes {
     done: Vec<Vec<Rows>>,
     open: Vec<Rows>,
@@ -219,7 +219,7 @@ impl Lanes {
     }
 }
 
-/// The server's guess of a row's bytes.
+/// Returns the server's estimate of the average row length, in bytes.
 async fn row_bytes(session: &mut Session, table: &Table) -> Result<f64, MoveError> {
     let text = |name: &str| literal::text("utf8mb4", name.as_bytes());
     let sql = format!(
@@ -228,6 +228,6 @@ async fn row_bytes(session: &mut Session, table: &Table) -> Result<f64, MoveErro
         text(&table.definition.database),
         text(&table.definition.table)
     );
-    let answer = session.one("the size of a table", &sql).await?;
+    let answer = session.one("reading table statistics", &sql).await?;
     Ok(answer.text(0).and_then(|text| text.parse().ok()).unwrap_or(1_000.0))
 }

@@ -1,6 +1,6 @@
-//! Drives the jobs of a cluster: takes those that nobody lives for, and does for each of their moves what
-//! [`crate::workflow`] says, on the servers and in the catalog. Any number of drivers may run; a job has
-//! one, by a change of the catalog that is taken only if nobody else was faster.
+//! The job driver: adopts jobs that have no live owner, and runs the steps that [`crate::workflow`]
+//! selects for each move, on the servers and in the catalog. Any number of drivers may run; a
+//! compare-and-set in the catalog gives each job exactly one.
 
 mod cutover;
 mod job;
@@ -35,25 +35,25 @@ use std::{
     time::Duration,
 };
 
-/// Between two looks at jobs.
+/// Polling interval for adoptable jobs.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
-/// Tables that a driver spreads anew for good at a time: a shard that is drained may have hundreds.
+/// Limit on concurrent self-finishing reshard jobs: draining a shard may create hundreds.
 const TABLES_AT_ONCE: usize = 4;
 
-/// What a driver knows of a move that it drives.
+/// The status of a move that this driver is running.
 #[derive(Clone, Debug)]
 pub struct MoveStatus {
-    /// How far it is by the catalog.
+    /// The move's state in the catalog.
     pub state: MoveState,
-    /// What it does next.
+    /// The next step.
     pub step: Step,
-    /// How far its flow is.
+    /// Progress of the copy and the change stream.
     pub progress: Progress,
-    /// How long statements were held at its last change of owner.
+    /// How long statements were held during the last cutover.
     pub pause: Option<Duration>,
-    /// Attempts to change the owner that were given up.
+    /// Number of consecutive aborted cutover attempts.
     pub attempts: u32,
-    /// Why the last one was, or what is tried again.
+    /// Why the last cutover attempt was aborted, or the error being retried.
     pub last_error: Option<String>,
 }
 
@@ -63,11 +63,11 @@ pub struct Driver {
     meta: Arc<MetaClient>,
     account: Account,
     settings: Settings,
-    /// The lease under which this process serves, while it does.
+    /// Returns this process's current incarnation, or `None` while it is not serving.
     incarnation: Box<dyn Fn() -> Option<Incarnation> + Send + Sync>,
     status: Mutex<BTreeMap<MoveId, MoveStatus>>,
     paces: Mutex<BTreeMap<JobId, Arc<Pace>>>,
-    /// Moves whose sides a person wants to be compared again.
+    /// Moves for which an operator has requested another verification.
     to_verify: Mutex<BTreeSet<MoveId>>,
 }
 
@@ -78,7 +78,7 @@ impl std::fmt::Debug for Driver {
 }
 
 impl Driver {
-    /// A driver; `incarnation` says under which lease this process serves now. Nothing runs yet.
+    /// Creates a driver without starting it. `incarnation` returns the current incarnation.
     pub fn new(
         meta: Arc<MetaClient>,
         account: Account,
@@ -99,36 +99,36 @@ impl Driver {
         })
     }
 
-    /// How fast the copies of a job are that this driver is at work on, and why.
+    /// Returns the throttling status of a job, if this driver is running it.
     pub fn pace(&self, job: JobId) -> Option<PaceStatus> {
         self.paces.lock().get(&job).map(|pace| pace.status())
     }
 
-    /// The moves that this driver is at work on.
+    /// Returns the status of each move that this driver is running.
     pub fn status(&self) -> BTreeMap<MoveId, MoveStatus> {
         self.status.lock().clone()
     }
 
-    /// Compares both sides of moves again, which this driver is at work on and whose rows are copied and
-    /// have not changed their owner; a difference fails their job.
+    /// Requests another verification of moves that this driver is running. It runs after the copy
+    /// and before the cutover; a difference fails the job.
     pub fn verify_again(&self, moves: impl IntoIterator<Item = MoveId>) {
         let status = self.status.lock();
         let known = moves.into_iter().filter(|id| status.contains_key(id));
         self.to_verify.lock().extend(known);
     }
 
-    /// Whether a comparison that was asked for has not begun.
+    /// Whether a requested verification has yet to start.
     pub fn is_to_verify(&self, id: MoveId) -> bool {
         self.to_verify.lock().contains(&id)
     }
 
-    /// Looks for jobs and drives them until it is told to stop.
+    /// Adopts and runs jobs until `stop` is triggered.
     pub fn run(self: Arc<Self>, stop: Shutdown) -> BoxFuture<'static, ()> {
         // Boxed, so that copying rows is compiled with this crate's optimization level.
         Box::pin(resume_orphans(self.clone(), self.meta.clone(), stop))
     }
 
-    /// Makes a change; None when what it stands on has changed.
+    /// Proposes a catalog change. Returns `None` if its compare-and-set precondition failed.
     async fn change(&self, change: Change) -> Result<Option<Applied>, ProposeError> {
         match self.meta.propose(change).await {
             Ok(applied) => Ok(Some(applied)),
@@ -137,19 +137,18 @@ impl Driver {
         }
     }
 
-    /// How a shard's primary is reached.
     fn endpoint(&self, address: &ServerAddress) -> Endpoint {
         endpoint(address, &self.account)
     }
 
-    /// How every shard's primary is reached.
+    /// Returns the endpoint of every shard's primary.
     fn shards(&self) -> Vec<(ShardId, Endpoint)> {
         let catalog = self.meta.catalog();
         catalog.shards.values().map(|one| (one.id, self.endpoint(&one.primary))).collect()
     }
 
-    /// Whether every proxy acts by an epoch or a newer one, and nothing of one that has ended can
-    /// reach a shard any more.
+    /// Whether every proxy has acknowledged the epoch `since` or a later one, and every ended proxy
+    /// incarnation is fenced off from the shards.
     async fn is_acknowledged(&self, since: Epoch) -> bool {
         self.meta.cluster_status().await.is_ok_and(|status| status.is_acknowledged(since))
     }
@@ -194,9 +193,9 @@ impl Resumable for Driver {
     }
 }
 
-/// Whether a job is to be driven: it has moves, and no person has to look at it first.
+/// Whether a job is runnable: it has moves, is not over, and has not failed.
 fn is_driven(catalog: &Catalog, job: &Job) -> bool {
-    // Proxies drive those themselves.
+    // The proxies run schema jobs themselves.
     if job.kind == JobKind::Schema {
         return false;
     }
@@ -215,7 +214,7 @@ fn is_driven(catalog: &Catalog, job: &Job) -> bool {
     }
 }
 
-/// Whether a job spreads a table anew and ends by itself.
+/// Whether a job reshards a table and finishes without operator action.
 fn is_for_good(job: &Job) -> bool {
     matches!(job.kind, JobKind::Full { .. }) && job.state.wish == Wish::Finish
 }

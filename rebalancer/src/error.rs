@@ -1,4 +1,4 @@
-//! Why moving rows stops, and whether trying again can help.
+//! Errors of data moves, and which of them are retryable.
 
 use shardline_base::chain;
 use shardline_binlog::{position::Position, transaction::CollectError, undo::UndoError};
@@ -9,14 +9,14 @@ use std::fmt;
 /// One of the two servers of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Side {
-    /// Where the units are when the move begins.
+    /// The server that owns the units when the move starts.
     Source,
-    /// Where they go.
+    /// The server that receives the units.
     Target,
 }
 
 impl Side {
-    /// The other one.
+    /// Returns the opposite side.
     pub fn other(self) -> Side {
         match self {
             Side::Source => Side::Target,
@@ -34,197 +34,200 @@ impl fmt::Display for Side {
     }
 }
 
-/// Why something could not be done.
+/// An error during a data move.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveError {
-    /// The connection could not be made, or broke.
-    #[error("the {side} cannot be reached: {reason}")]
+    /// The connection could not be established, or was lost.
+    #[error("the {side} is unreachable: {reason}")]
     Lost {
-        /// Which server.
+        /// The unreachable server.
         side: Side,
-        /// What happened.
+        /// The connection error and its causes.
         reason: String,
     },
-    /// A server refused a statement.
-    #[error("the {side} refused {what}: {error}")]
+    /// A server returned an error for a statement.
+    #[error("statement failed on the {side} ({what}): {error}")]
     Refused {
-        /// Which server.
+        /// The server that returned the error.
         side: Side,
-        /// What was being done.
+        /// The operation that failed.
         what: &'static str,
         /// The server's error.
         error: ErrPacket,
     },
-    /// Nothing may be written on a server.
+    /// A server has `read_only` set.
     #[error(
-        "the {side} is read-only: its shard has another primary by now, or somebody has set read_only there"
+        "the {side} is read-only: either it is no longer its shard's primary, or read_only was \
+         set on it"
     )]
     ReadOnly {
-        /// Which server.
+        /// The read-only server.
         side: Side,
     },
-    /// A server's answer is not what this program understands.
-    #[error("the {side} gave an answer to {what} that is not understood")]
+    /// A server's response could not be parsed.
+    #[error("unexpected response from the {side} ({what})")]
     Answer {
-        /// Which server.
+        /// The server that responded.
         side: Side,
-        /// What was asked.
+        /// The operation that failed.
         what: &'static str,
     },
-    /// Somebody else drives the move now.
+    /// Another driver owns the move.
     #[error("another driver has taken over move {id}")]
     NotOwner {
-        /// The move.
+        /// The move id.
         id: String,
     },
-    /// The state on the servers does not allow the step.
+    /// The move's state does not allow the requested step.
     #[error("move {id} cannot {step}: {reason}")]
     Step {
-        /// The move.
+        /// The move id.
         id: String,
-        /// What was asked for.
+        /// The requested step, as a verb phrase.
         step: &'static str,
-        /// Why not.
+        /// Why the step is not possible.
         reason: String,
     },
-    /// The log was purged before it was read.
+    /// The binlog was purged before it was read.
     #[error(
-        "the binlog of the {side} does not have {position} any more ({reason}): it was purged before \
-         it was read; cancel the move, keep the binlog for longer (binlog_expire_logs_seconds), start again"
+        "binlog position {position} on the {side} was purged before it could be read ({reason}); \
+         cancel the move, increase binlog_expire_logs_seconds, then start it again"
     )]
     Purged {
-        /// Whose log.
+        /// The server whose binlog was purged.
         side: Side,
-        /// Where reading was to go on.
+        /// The position from which reading was to resume.
         position: Position,
-        /// The server's words.
+        /// The server's error message.
         reason: String,
     },
-    /// The stream began on another server.
+    /// The change stream started on a different server.
     #[error(
-        "the {side} is another server ({found}) than the one that the stream began on ({expected}), \
-         as after a failover: its log positions mean nothing there; {}",
+        "the {side} changed from server {expected} to {found}, for example in a failover, so the \
+         saved binlog position is invalid; {}",
         without_positions(*side)
     )]
     OtherServer {
-        /// Which side.
+        /// The side whose server changed.
         side: Side,
-        /// The server's own name for itself, when the stream began.
+        /// Identity of the server on which the stream started.
         expected: String,
-        /// The one that answers now.
+        /// Identity of the current server.
         found: String,
     },
     /// A moving table was changed by DDL.
     #[error(
-        "{table} was changed while it is moved, at {position}: {statement}; cancel the move and start it again"
+        "DDL changed {table} during the move, at binlog position {position}: {statement}; cancel \
+         the move and start it again"
     )]
     Ddl {
         /// `database.table`.
         table: String,
-        /// The statement, cut when long.
+        /// The statement, truncated if long.
         statement: String,
-        /// Where.
+        /// The statement's binlog position.
         position: Position,
     },
     /// Rows of a moving table were logged as a statement.
     #[error(
-        "{table} was written by a statement that is not logged as rows, at {position}: {statement}; \
-         set binlog_format=ROW for all sessions, cancel the move and start it again"
+        "a write to {table} was logged in statement format, at binlog position {position}: \
+         {statement}; set binlog_format=ROW for all sessions, cancel the move and start it again"
     )]
     Statement {
         /// `database.table`.
         table: String,
-        /// The statement, cut when long.
+        /// The statement, truncated if long.
         statement: String,
-        /// Where.
+        /// The statement's binlog position.
         position: Position,
     },
-    /// The log cannot be read.
-    #[error("the binlog of the {side} cannot be followed at {position}: {reason}")]
+    /// The binlog cannot be read or decoded.
+    #[error("cannot read the binlog of the {side} at {position}: {reason}")]
     Log {
-        /// Whose log.
+        /// The server whose binlog is unreadable.
         side: Side,
-        /// Where.
+        /// The position at which reading failed.
         position: Position,
-        /// Why.
+        /// The error and its causes.
         reason: String,
     },
-    /// A row cannot be carried.
-    #[error("a row of {table} cannot be moved: {reason}")]
+    /// A row cannot be moved.
+    #[error("cannot move a row of {table}: {reason}")]
     Row {
         /// `database.table`.
         table: String,
-        /// Why.
+        /// Why the row cannot be moved.
         reason: String,
     },
-    /// A row is larger than the receiving server takes.
+    /// A row exceeds the receiver's `max_allowed_packet`.
     #[error(
-        "a row of {table} needs a statement of {bytes} bytes, and the {side} takes {limit}: raise its max_allowed_packet"
+        "a row of {table} needs a {bytes}-byte statement, but max_allowed_packet on the {side} \
+         is {limit}; increase it"
     )]
     RowTooLarge {
         /// `database.table`.
         table: String,
-        /// Bytes that are needed.
+        /// Required packet size, in bytes.
         bytes: usize,
-        /// Who takes less.
+        /// The receiving server.
         side: Side,
-        /// The limit.
+        /// The receiver's `max_allowed_packet`, in bytes.
         limit: usize,
     },
-    /// A unique key of the receiving server has the value for a row that does not belong to the units.
+    /// A moved row has the same unique key value as a receiver's row outside the moving units.
     #[error(
-        "a moved row of {table} collides with a row that the {side} has of other units: {rows}; \
-         change one of the two values, or cancel the move"
+        "duplicate key in {table}: a moved row conflicts with a row on the {side} that is not \
+         part of the move ({rows}); change one of the two values, or cancel the move"
     )]
     Collision {
         /// `database.table`.
         table: String,
-        /// Where.
+        /// The receiving server.
         side: Side,
-        /// The rows in the way.
+        /// The conflicting key values.
         rows: String,
     },
     /// The receiving server's disk is full.
-    #[error("the {side} has no room left: {reason}; make room, the move then goes on by itself")]
+    #[error("the {side} is out of disk space: {reason}; the move resumes once space is freed")]
     DiskFull {
-        /// Where.
+        /// The server that is out of space.
         side: Side,
-        /// The server's words.
+        /// The server's error message.
         reason: String,
     },
-    /// It was not done in the time given.
-    #[error("{what} was not done within {limit_ms} ms")]
+    /// An operation timed out.
+    #[error("{what} timed out after {limit_ms} ms")]
     TimedOut {
-        /// What.
+        /// The operation that timed out.
         what: &'static str,
         /// The limit in milliseconds.
         limit_ms: u64,
     },
-    /// A fault was asked for.
-    #[error("a fault was asked for at {0}")]
+    /// A fault injected at the named point.
+    #[error("injected fault at {0}")]
     Fault(&'static str),
     /// The move's tasks ended.
-    #[error("the move has been stopped")]
+    #[error("the move was stopped")]
     Stopped,
 }
 
-/// What to do when the change stream from a side has lost its place.
+/// Returns the advice to give when the saved binlog position of `side` is invalid.
 fn without_positions(side: Side) -> &'static str {
     match side {
         Side::Source => "cancel the move and start it again",
         Side::Target => {
-            "nothing can go back any more, and what has moved stays where it is: finish the job"
+            "rollback is no longer possible and the moved rows stay in place: finish the job"
         }
     }
 }
 
-/// Errors of a server after which the same may succeed: deadlock, lock wait, shutdown, killed, read only.
+/// Retryable server errors: lock wait timeout, deadlock, shutdown, read-only, kill, network.
 const TRANSIENT: [u16; 12] =
     [1205, 1213, 1053, 1077, 1079, 1290, 1317, 1152, 1158, 1159, 1160, 1161];
 /// Errors that mean that a disk is full.
 const FULL: [u16; 4] = [1021, 1114, 1026, 3];
 
-/// A table that cannot be made (1005) has its reason in the text: no more room in InnoDB's file, or on the disk.
+/// Whether an error means a full disk or tablespace. Error 1005 has the cause in its text.
 fn is_full(error: &ErrPacket) -> bool {
     let text = || error.to_string();
     FULL.contains(&error.code)
@@ -258,7 +261,7 @@ impl MoveError {
         }
     }
 
-    /// Whether trying again, by itself and after a while, can help.
+    /// Whether an automatic retry after a delay may succeed.
     pub fn is_retryable(&self) -> bool {
         match self {
             MoveError::Lost { .. }

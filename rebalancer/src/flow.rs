@@ -1,5 +1,5 @@
-//! A flow: rows of the units on their way from one server to the other, by copy and by change stream. One
-//! task drives it; what it has done is on the receiver, so that it goes on after any loss where it was.
+//! A flow moves rows from one server to another, by initial copy and change stream. One task
+//! supervises it. Progress is stored on the receiver, so a flow can resume after any failure.
 
 use crate::{
     copy,
@@ -34,29 +34,29 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Work that waits for one lane.
+/// Queue capacity of each apply worker.
 const LANE_WORK_MAX: usize = 128;
 /// How often positions are stored.
 const SAVE_PERIOD: Duration = Duration::from_millis(100);
-/// How often the flow's delay is measured.
+/// How often the flow's lag is measured.
 const HEARTBEAT_PERIOD: Duration = Duration::from_millis(250);
-/// The mark of heartbeats among the readers' marks.
+/// The `move_mark.place` of heartbeats, distinct from those of the readers.
 const HEARTBEAT_PLACE: u32 = 1_000_000;
-/// The mark of those who wait for the flow.
+/// The `move_mark.place` of drain requests.
 pub(crate) const DRAIN_PLACE: u32 = 1_000_001;
-/// How long tasks may take to say why they ended.
+/// How long to wait for the remaining tasks to report the root cause of a failure.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// Pauses between attempts.
+/// Backoff between restarts.
 const BACKOFF: BackoffConfig = BackoffConfig { first_ms: 50, longest_ms: 5_000 };
 
-/// How much a flow does at once.
+/// Concurrency settings of a flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Connections that write to the receiver.
+    /// Number of apply workers, each with a connection to the receiver.
     pub lanes: usize,
-    /// Connections that read chunks from the sender.
+    /// Number of connections that read chunks from the sender.
     pub readers: usize,
-    /// Chunks that are read and not yet written.
+    /// Maximum number of chunks that are read but not yet written.
     pub chunks_max: usize,
 }
 
@@ -66,35 +66,35 @@ impl Default for Settings {
     }
 }
 
-/// What a flow does.
+/// The state of a flow.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FlowState {
-    /// It connects and reads where it was.
+    /// Connecting and loading the saved progress.
     Starting,
-    /// It runs.
+    /// Copying rows or applying changes.
     Running,
-    /// It tries again by itself.
+    /// Waiting to retry after this error.
     Waiting(MoveError),
-    /// It cannot go on.
+    /// Stopped by an error that is not retryable.
     Failed(MoveError),
 }
 
-/// A flow's row on its receiver.
+/// A flow's row in `move_flow` on its receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// The epoch that it began under.
+    /// The epoch at which the flow started.
     pub(crate) since: u64,
-    /// The epoch of the switch that ended it.
+    /// The epoch of the cutover that ended the flow, if any.
     pub(crate) switched: Option<u64>,
     pub(crate) lanes: usize,
     pub(crate) sender: String,
     pub(crate) position: Position,
-    /// Where the flow back begins: server and position.
+    /// The server on which the opposite flow starts, at position `back`.
     pub(crate) back_server: String,
     pub(crate) back: Position,
 }
 
-/// See the module's text.
+/// The copy and change stream of one move in one direction.
 pub(crate) struct Flow {
     pub(crate) spec: Arc<MoveSpec>,
     pub(crate) names: Names,
@@ -107,7 +107,7 @@ pub(crate) struct Flow {
     pub(crate) run: Mutex<Option<Arc<Run>>>,
 }
 
-/// The side that a flow comes from.
+/// Returns the side that sends rows in `direction`.
 pub(crate) fn sender(direction: Direction) -> Side {
     match direction {
         Direction::Forward => Side::Source,
@@ -115,7 +115,6 @@ pub(crate) fn sender(direction: Direction) -> Side {
     }
 }
 
-/// A server of a move.
 pub(crate) fn endpoint(spec: &MoveSpec, side: Side) -> &Endpoint {
     match side {
         Side::Source => &spec.source,
@@ -123,13 +122,13 @@ pub(crate) fn endpoint(spec: &MoveSpec, side: Side) -> &Endpoint {
     }
 }
 
-/// Reads a flow's row.
+/// Reads a flow's row. Returns `None` if there is none.
 pub(crate) async fn read_record(
     session: &mut Session,
     names: &Names,
 ) -> Result<Option<Record>, MoveError> {
-    let answer = match session.one("the state of the move", &names.read_flow()).await {
-        // A server that nobody has prepared.
+    let answer = match session.one("reading the move's state", &names.read_flow()).await {
+        // The state tables do not exist on this server yet.
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1049 | 1146) => {
             return Ok(None);
         }
@@ -152,7 +151,6 @@ fn record_of(row: &shardline_mysql::connection::Row) -> Option<Record> {
     })
 }
 
-/// Reads the tables' definitions from a server.
 pub(crate) async fn read_tables(
     session: &mut Session,
     side: Side,
@@ -166,7 +164,6 @@ pub(crate) async fn read_tables(
     Ok(tables)
 }
 
-/// Runs statements as one transaction.
 pub(crate) async fn transaction(
     session: &mut Session,
     what: &'static str,
@@ -182,7 +179,7 @@ impl Flow {
         (from, from.other())
     }
 
-    /// Runs until it cannot go on, and says why.
+    /// Runs the flow, restarting it after retryable errors. Returns the error that ends it.
     pub(crate) async fn run(self: Arc<Self>) -> MoveError {
         let mut backoff = BACKOFF.build();
         loop {
@@ -196,7 +193,7 @@ impl Flow {
             self.marks.forget_heartbeats();
             let id = &self.names.id;
             if !error.is_retryable() {
-                tracing::error!(%id, %error, "a move has stopped");
+                tracing::error!(%id, %error, "move stopped by a permanent error");
                 self.state.send_replace(FlowState::Failed(error.clone()));
                 return error;
             }
@@ -204,7 +201,7 @@ impl Flow {
                 backoff.reset();
             }
             let delay = backoff.next_delay();
-            tracing::warn!(%id, %error, ?delay, "a move begins anew where it was");
+            tracing::warn!(%id, %error, ?delay, "move interrupted; resuming from its saved position");
             self.meter.restarts.fetch_add(1, Ordering::Relaxed);
             self.state.send_replace(FlowState::Waiting(error));
             tokio::time::sleep(delay).await;
@@ -215,7 +212,7 @@ impl Flow {
         let (from, to) = self.sides();
         let (spec, names) = (self.spec.clone(), self.names.clone());
         let mut receiver = Session::open(to, endpoint(&spec, to), WRITING).await?;
-        transaction(&mut receiver, "the state of the move", &names.claim()).await?;
+        transaction(&mut receiver, "claiming the move", &names.claim()).await?;
         let (record, written, copied) = self.read_state(&mut receiver).await?;
         let units = Arc::new(Membership::new(&spec));
         let mut session = Session::open(from, endpoint(&spec, from), WRITING).await?;
@@ -264,30 +261,31 @@ impl Flow {
         &self,
         session: &mut Session,
     ) -> Result<(Record, Vec<Position>, Vec<Copied>), MoveError> {
-        const WHAT: &str = "the state of the move";
+        const WHAT: &str = "reading the move's state";
         let wrong = |reason: &str| MoveError::Step {
             id: self.names.id.clone(),
             step: "run",
             reason: reason.to_owned(),
         };
         let record = read_record(session, &self.names).await?;
-        let record = record.ok_or_else(|| wrong("it is not prepared"))?;
+        let record = record.ok_or_else(|| wrong("it has not been prepared"))?;
         if record.switched.is_some() {
-            return Err(wrong("its units are switched"));
+            return Err(wrong("it has already been cut over"));
         }
         let rows = session.one(WHAT, &self.names.read_lanes()).await?.rows;
         let position =
             |row| Some(Position { file: text(row, 1)?, offset: text(row, 2)?.parse().ok()? });
         let written: Option<Vec<Position>> = rows.iter().map(position).collect();
         let written = written.filter(|lanes| lanes.len() == record.lanes);
-        let written = written.ok_or_else(|| wrong("its state is damaged"))?;
+        let written = written.ok_or_else(|| wrong("its saved state is corrupt"))?;
         let mut copied = vec![Copied { done: true, ..Copied::default() }; self.spec.tables.len()];
         if self.names.direction == Direction::Forward {
             for row in session.one(WHAT, &self.names.read_tables()).await?.rows {
                 let number = |place| text(&row, place).and_then(|text| text.parse::<u64>().ok());
                 let place = number(0).and_then(|place| usize::try_from(place).ok());
                 let table = place.and_then(|place| copied.get_mut(place));
-                let table = table.ok_or_else(|| wrong("it has other tables than before"))?;
+                let table =
+                    table.ok_or_else(|| wrong("its tables do not match its saved state"))?;
                 *table = Copied {
                     done: number(1) == Some(1),
                     rows: number(2).unwrap_or(0),
@@ -348,15 +346,15 @@ impl Flow {
         }
     }
 
-    /// Stores how far everything is.
+    /// Periodically saves the applied position and the copy progress on the receiver.
     async fn save(self: Arc<Self>, mut session: Session, run: Arc<Run>) -> Result<(), MoveError> {
-        const WHAT: &str = "the state of the move";
+        const WHAT: &str = "saving the move's progress";
         let not_owner = || MoveError::NotOwner { id: self.names.id.clone() };
         let (mut saved, mut saved_tables) = (run.applied(), run.copied());
         self.copied.send_replace(saved_tables.iter().all(|table| table.done));
         loop {
             tokio::time::sleep(SAVE_PERIOD).await;
-            // The tables first: what they say is older than the position then.
+            // Read the copy progress first, so that it is never ahead of the position.
             let (tables, applied) = (run.copied(), run.applied());
             if applied != saved {
                 let sql = self.names.save_position(&applied);
@@ -382,7 +380,7 @@ impl Flow {
         }
     }
 
-    /// Measures how far the flow is behind.
+    /// Writes heartbeat markers and measures the flow's lag.
     async fn beat(
         self: Arc<Self>,
         mut session: Session,
@@ -393,7 +391,7 @@ impl Flow {
             let mark = self.marks.next();
             self.marks.heartbeat(mark);
             let sql = self.names.mark(HEARTBEAT_PLACE, mark);
-            session.one("a mark in its log", &sql).await?;
+            session.one("writing a binlog marker", &sql).await?;
             let end = source::end_of_log(&mut session, side).await?;
             let bytes = source::bytes_between(&mut session, &run.applied(), &end).await?;
             self.meter.lag_bytes.store(bytes, Ordering::Relaxed);
@@ -401,7 +399,6 @@ impl Flow {
         }
     }
 
-    /// What people are told.
     pub(crate) fn progress(&self) -> Progress {
         let mut progress = self.meter.progress(*self.copied.borrow());
         progress.lag_ms = self.marks.lag_ms();
@@ -416,7 +413,7 @@ impl Flow {
     }
 }
 
-/// The first error that says more than that others have ended.
+/// Waits for a task to fail, preferring a root cause to `Stopped`, and stops the other tasks.
 async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
     let mut found = None;
     loop {
@@ -432,7 +429,7 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
                 break;
             }
             Some(Err(error)) => {
-                tracing::error!(%error, "a task of a move has panicked");
+                tracing::error!(%error, "move task panicked");
                 break;
             }
             None => break,
@@ -442,7 +439,7 @@ async fn first_error(tasks: &mut JoinSet<Result<(), MoveError>>) -> MoveError {
     found.unwrap_or(MoveError::Stopped)
 }
 
-/// Reads the log and gives the lanes their work.
+/// Reads the binlog and dispatches its changes to the apply workers.
 async fn dispatch(
     mut stream: Stream,
     mut router: Router,
@@ -505,19 +502,19 @@ async fn send_chunk(
     Ok(())
 }
 
-/// Rows of the units, by the server's guess.
+/// Estimates the number of moving rows from the server's statistics.
 async fn estimated_rows(
     session: &mut Session,
     table: &Table,
     units: &Membership,
 ) -> Result<f64, MoveError> {
-    const WHAT: &str = "the size of a table";
+    const WHAT: &str = "reading table statistics";
     if !units.is_computed() {
         // The optimizer knows how much of an index a condition covers.
         let sql = format!("EXPLAIN SELECT 1 FROM {} WHERE {}", table.sql_name, table.inside);
         let rows = session.one(WHAT, &sql).await?.rows;
         let rows = rows.first().and_then(|row| {
-            // The columns before differ between the families; the count is the largest number.
+            // The column order differs between MariaDB and MySQL; `rows` is the largest number.
             (0..row.len())
                 .filter_map(|place| text(row, place)?.parse::<f64>().ok())
                 .reduce(f64::max)

@@ -1,37 +1,37 @@
-//! What clients feel while rows are copied, and what the copy does about it. Synchronous; whoever asks the
-//! proxies tells it once a second.
+//! Adapts the copy's duty cycle to client latency. Synchronous; the caller polls the proxies and
+//! passes in one report per second.
 
 use shardline_meta_client::rpc::ProxyLoad;
 use std::time::Duration;
 
-/// Fewer statements a second than this say nothing.
+/// Proxies that run fewer statements per second than this are ignored.
 const STATEMENTS_MIN: u32 = 10;
-/// Times the usual time of statements that are too long...
+/// The default latency limit is this multiple of the baseline...
 const TOO_LONG: f64 = 1.5;
-/// ... if they are longer by so many milliseconds too.
+/// ...and at least this many milliseconds above the baseline.
 const TOO_LONG_MS: f64 = 1.0;
-/// From this part of the limit on the copy gets no faster.
+/// Above this fraction of the limit, the copy does not speed up.
 const NEAR: f64 = 0.8;
-/// How long what is usual holds. Then the copies rest, and it is heard anew.
+/// How long a baseline is valid. The copies then pause so that a new one can be measured.
 const USUAL_HOLDS: Duration = Duration::from_secs(300);
-/// How long they rest for that: longer than a proxy looks back.
+/// Length of that pause; longer than the window over which a proxy reports latency.
 const REST: Duration = Duration::from_secs(6);
-/// The part of its time that a copy begins to work in.
+/// Initial duty cycle under client load.
 const SHARE_FIRST: f64 = 0.25;
-/// The smallest part: a copy always ends some day.
+/// Minimum duty cycle, so that a copy always finishes eventually.
 const SHARE_MIN: f64 = 0.02;
 
-/// What clients feel, of all proxies the worst, in milliseconds at the 99th percentile.
+/// Client p99 latency in milliseconds, the highest of all proxies.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Clients {
-    /// In the last second.
+    /// The p99 latency in the last second.
     pub p99_ms: f64,
-    /// In the last seconds.
+    /// The median of the per-second p99 latencies over the last few seconds.
     pub usual_p99_ms: f64,
 }
 
 impl Clients {
-    /// Of what proxies report; None when there are no clients to speak of.
+    /// Combines the proxies' reports. Returns `None` if client traffic is negligible.
     pub fn of(loads: impl IntoIterator<Item = ProxyLoad>) -> Option<Self> {
         let ms = |us: u32| f64::from(us) / 1_000.0;
         let busy = loads.into_iter().filter(|load| load.statements >= STATEMENTS_MIN);
@@ -44,15 +44,15 @@ impl Clients {
     }
 }
 
-/// In which part of its time a copy works, and why.
+/// Controls the duty cycle of a copy.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Foreground {
-    /// From nearly nothing to 1.
+    /// Fraction of the time in which the copy works, from `SHARE_MIN` to 1.
     pub(crate) share: f64,
-    /// What clients felt without a copy, in milliseconds, and when that was heard.
+    /// Baseline p99 latency without a copy, in milliseconds, and when it was measured.
     calm: Option<(f64, Duration)>,
     rests_until: Option<Duration>,
-    /// What clients feel, and what they may.
+    /// Current p99 latency and its limit, in milliseconds; `None` without client traffic.
     pub(crate) felt: Option<(f64, f64)>,
 }
 
@@ -63,12 +63,12 @@ impl Default for Foreground {
 }
 
 impl Foreground {
-    /// Whether nothing is copied now, so that what is usual can be heard.
+    /// Whether copying is paused to measure a new baseline.
     pub(crate) fn rests(&self) -> bool {
         self.rests_until.is_some()
     }
 
-    /// A report, a second after the last one. `limit_ms` is a person's; `lagging` is the other reason to be slow.
+    /// Takes one report per second. `limit_ms` is the operator's limit; `lagging` is replica lag.
     pub(crate) fn hear(
         &mut self,
         now: Duration,
@@ -83,7 +83,7 @@ impl Foreground {
         let first = self.calm.is_none();
         let limit = limit_ms.unwrap_or_else(|| self.limit(now, clients.usual_p99_ms));
         self.felt = Some((clients.p99_ms, limit));
-        // One second alone may have been bad for any reason.
+        // Ignore a spike that lasts only one second.
         let felt = clients.p99_ms.min(clients.usual_p99_ms);
         self.share = if first && self.calm.is_some() {
             self.share.min(SHARE_FIRST)
@@ -102,7 +102,7 @@ impl Foreground {
         (self.share * 0.6).max(SHARE_MIN)
     }
 
-    /// What is too long by what is usual. A copy has not begun when this is asked for first.
+    /// Updates the baseline and derives the latency limit. The first call precedes the copy.
     fn limit(&mut self, now: Duration, usual_ms: f64) -> f64 {
         match (self.calm, self.rests_until) {
             (None, _) => self.calm = Some((usual_ms, now)),
@@ -124,7 +124,7 @@ impl Foreground {
 mod tests {
     use super::*;
 
-    /// Clients whose times grow with the share of the copy.
+    /// Simulates clients whose latency grows with the copy's duty cycle.
     fn felt(calm: f64, copy: &Foreground) -> Option<Clients> {
         let p99_ms = if copy.rests() { calm } else { calm * (1.0 + 4.0 * copy.share) };
         Some(Clients { p99_ms, usual_p99_ms: p99_ms })
@@ -147,7 +147,7 @@ mod tests {
     fn what_is_usual_is_heard_again_while_the_copy_rests() {
         let mut copy = Foreground::default();
         copy.hear(Duration::ZERO, Some(Clients { p99_ms: 2.0, usual_p99_ms: 2.0 }), None, false);
-        // The day begins: everything takes four times as long by itself.
+        // Daytime load starts: latency quadruples regardless of the copy.
         let mut rested = 0;
         for second in 1..330 {
             copy.hear(Duration::from_secs(second), felt(8.0, &copy), None, false);

@@ -1,5 +1,5 @@
-//! The shard key of a row that comes as a server's text or out of a binlog, as the proxies make it of a
-//! statement's literals: then both agree on the row's place.
+//! Computes a row's canonical shard key from a query result or a binlog row image, exactly as the
+//! proxies compute it from a statement's literals, so that both agree on the row's shard.
 
 use crate::error::MoveError;
 use shardline_binlog::{Value, undo::SqlType};
@@ -9,8 +9,8 @@ use std::borrow::Cow;
 /// Bytes of a UUID in a row image.
 const UUID_BYTES: usize = 16;
 
-/// The canonical value of a key column from what the server selects for it, or what a value of a row
-/// image prints as: the same bytes.
+/// Returns the canonical value of a key column from its selected bytes, or from the identical bytes
+/// that [`stored`] returns for a row image value.
 pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
     if let KeyType::Text { charset: KeyCharset::Latin1, collation, .. } = key_type {
         // The canonical form is the column's own bytes.
@@ -26,7 +26,7 @@ pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
         return key_type.canonical(&Literal::Bytes(Cow::Borrowed(stored)), KeyUse::Store).ok();
     }
     if *key_type == KeyType::Uuid && stored.len() <= UUID_BYTES {
-        // Out of a row image, without zeros at its end.
+        // A row image omits trailing zero bytes.
         let mut image = [0; UUID_BYTES];
         image[..stored.len()].copy_from_slice(stored);
         let text = shardline_binlog::literal::uuid(&image);
@@ -50,7 +50,7 @@ pub(crate) fn part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPart> {
     key_type.canonical(&literal, KeyUse::Store).ok()
 }
 
-/// What the server would select for a value of a row image.
+/// Converts a row image value to the bytes that a SELECT would return.
 pub(crate) fn stored(value: &Value) -> Option<Cow<'_, [u8]>> {
     let text = |text: String| Some(Cow::Owned(text.into_bytes()));
     match value {
@@ -68,12 +68,12 @@ pub(crate) fn stored(value: &Value) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// Whether equal values of the type have one text only, so that rows can be told apart by it.
+/// Whether equal values of the type always have equal bytes, so that bytes identify a row.
 pub(crate) fn is_plain(kind: &SqlType) -> bool {
     matches!(kind, SqlType::Int { .. } | SqlType::Binary { .. } | SqlType::Bytes)
 }
 
-/// The number that a plain value is told apart by: digits without the zeros of ZEROFILL, or the bytes.
+/// Normalizes such a value: strips ZEROFILL padding from integers, leaves bytes unchanged.
 pub(crate) fn plain<'a>(kind: &SqlType, stored: &'a [u8]) -> &'a [u8] {
     match kind {
         SqlType::Int { .. } => {
@@ -84,13 +84,13 @@ pub(crate) fn plain<'a>(kind: &SqlType, stored: &'a [u8]) -> &'a [u8] {
     }
 }
 
-/// The error for a key that has no canonical form: no proxy has written it.
+/// The error for a key without a canonical form, which no proxy can have written.
 pub(crate) fn unplaceable(table: &str, column: &str, stored: &[u8]) -> MoveError {
     let shown = String::from_utf8_lossy(stored.get(..64).unwrap_or(stored)).into_owned();
     MoveError::Row {
         table: table.to_owned(),
         reason: format!(
-            "its shard key {column} has the value '{shown}', whose place cannot be told"
+            "cannot determine which shard owns the value '{shown}' of shard key column {column}"
         ),
     }
 }

@@ -1,6 +1,6 @@
-//! One of the connections that write a flow's rows. Each takes its work in order, as much at once as has
-//! gathered, and stores in the same transaction how far it is. A transaction of a driver that has been
-//! replaced finds another owner in its lane's row, and is rolled back.
+//! An apply worker: one of the connections that write a flow's rows. It applies queued work in
+//! order and in batches, and saves its position in the same transaction. A replaced driver's
+//! transaction finds another owner in the worker's state row and is rolled back.
 
 use crate::{
     batch::{Batch, Rows, STATEMENT_BYTES, Statement, upserts_of},
@@ -20,16 +20,16 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// Rows that one transaction changes, about.
+/// Approximate maximum number of rows per transaction.
 const ROWS_MAX: usize = 4_000;
-/// Bytes that one transaction gathers, about.
+/// Approximate maximum size of a transaction, in bytes.
 const BYTES_MAX: usize = 4 << 20;
-/// Transactions of the log that one transaction gathers.
+/// Maximum number of binlog transactions batched into one transaction.
 const GATHERED_MAX: usize = 2_000;
-/// What a statement has beyond its rows, in bytes.
+/// Bytes reserved in a packet in addition to the statement.
 const STATEMENT_ROOM: usize = 1_024;
 
-/// A lane before it runs.
+/// The state of one apply worker.
 pub(crate) struct Lane {
     pub(crate) number: usize,
     pub(crate) side: Side,
@@ -37,7 +37,7 @@ pub(crate) struct Lane {
     pub(crate) names: Names,
     pub(crate) tables: Vec<Arc<Table>>,
     pub(crate) run: Arc<Run>,
-    /// What this lane has written up to here is not written again.
+    /// Changes up to this position are already applied and are skipped.
     pub(crate) written: Position,
     pub(crate) work: mpsc::Receiver<Work>,
 }
@@ -53,7 +53,7 @@ struct Gathered {
 }
 
 impl Lane {
-    /// Works until there is no more.
+    /// Applies work until the queue closes.
     pub(crate) async fn run(mut self) -> Result<(), MoveError> {
         let mut session = Session::open(self.side, &self.endpoint, WRITING).await?;
         Yielding::begin(&mut session).await?;
@@ -83,7 +83,7 @@ impl Lane {
         }
     }
 
-    /// Takes from the front what fits into one transaction.
+    /// Dequeues as much work as fits in one transaction.
     fn gather(&self, queue: &mut VecDeque<Work>) -> Gathered {
         let mut gathered = Gathered::default();
         let mut bytes = 0;
@@ -91,7 +91,7 @@ impl Lane {
             match queue.pop_front() {
                 None => break,
                 Some(work @ Work::Changes { .. }) if bytes > 0 => {
-                    // What comes after stays after.
+                    // Changes that follow a chunk must be applied after it.
                     queue.push_front(work);
                     break;
                 }
@@ -105,7 +105,7 @@ impl Lane {
                 }
                 Some(Work::Rows { number, table, rows, permit }) => {
                     if gathered.batch.rows() > 0 {
-                        // What was changed before comes before.
+                        // Changes that precede a chunk must be applied before it.
                         queue.push_front(Work::Rows { number, table, rows, permit });
                         break;
                     }
@@ -141,7 +141,7 @@ impl Lane {
         turn.done(session).await
     }
 
-    /// A row that does not fit is the only one of its statement.
+    /// Checks the packet limit. An oversized row is always alone in its statement.
     fn check_length(&self, statement: &Statement, limit: usize) -> Result<(), MoveError> {
         let bytes = statement.sql().len() + STATEMENT_ROOM;
         if bytes <= limit {
@@ -160,7 +160,7 @@ impl Lane {
         statements: &[Statement],
         position: &Position,
     ) -> Result<(), MoveError> {
-        const WHAT: &str = "rows that move";
+        const WHAT: &str = "writing moved rows";
         fault::point("lane.begin").await?;
         let mut packet =
             format!("BEGIN; {}", self.names.save_lane(self.number, position)).into_bytes();
@@ -188,7 +188,7 @@ impl Lane {
         fault::point("lane.committed").await
     }
 
-    /// Sends a part of a transaction and judges its answers. The first part begins it.
+    /// Sends part of a transaction and checks the results. The first part starts the transaction.
     async fn send(
         &self,
         session: &mut Session,
@@ -217,7 +217,7 @@ impl Lane {
     }
 }
 
-/// What the server takes in one statement.
+/// Returns the server's `max_allowed_packet`, in bytes.
 pub(crate) async fn packet_limit(session: &mut Session, side: Side) -> Result<usize, MoveError> {
     const WHAT: &str = "max_allowed_packet";
     let answer = session.one(WHAT, "SELECT @@global.max_allowed_packet").await?;

@@ -1,5 +1,5 @@
-//! Moves data between shards: plans of moves, and the movement of rows between two servers while both are
-//! in use. Modules are listed in reading order.
+//! Moves data between shards: plans the moves, and transfers rows between two servers while both
+//! serve traffic. Modules are listed in reading order.
 
 pub mod plan;
 

@@ -1,15 +1,15 @@
-//! Values on their way from one server to the other: what is selected, what the insert says. Every
-//! value arrives exact to the byte, whatever the type, character set and length.
+//! Encodes column values for transfer: the SELECT expression and the literal to insert. Every value
+//! arrives byte for byte, whatever its type, character set and length.
 
 use shardline_binlog::{
     Value,
     undo::{ColumnDefinition, SqlType, TableDefinition, UndoError, image},
 };
 
-/// How a column's selected text becomes a part of an insert.
+/// How a column's selected value is written as a literal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
-    /// Digits as they are.
+    /// Unquoted digits.
     Number,
     /// Single precision, selected as double.
     Float,
@@ -17,16 +17,15 @@ pub(crate) enum Encoding {
     Double,
     /// ASCII in quotes.
     Quoted,
-    /// Bytes in quotes.
+    /// A quoted binary string.
     Binary,
-    /// A text's bytes in quotes, in its column's character set.
+    /// A quoted string in the column's character set.
     Text,
-    /// UTF-8 in quotes, for what the server parses.
+    /// A quoted UTF-8 string that the server parses (JSON).
     Utf8,
 }
 
 impl Encoding {
-    /// Of a column.
     pub(crate) fn of(kind: &SqlType) -> Self {
         match kind {
             SqlType::Int { .. }
@@ -53,11 +52,11 @@ impl Encoding {
     }
 }
 
-/// What is selected so that nothing of the value is lost in its text.
+/// Returns an expression that selects the column without loss of precision.
 pub(crate) fn selected(column: &ColumnDefinition) -> String {
     let name = shardline_binlog::literal::name(&column.name);
     match column.kind {
-        // The text of a float is rounded; that of a product is not.
+        // The server rounds a float column when printing it, but not a product.
         SqlType::Float | SqlType::Double => format!("{name} * 1e0"),
         SqlType::Bit | SqlType::Enum | SqlType::Set => format!("CAST({name} AS UNSIGNED)"),
         SqlType::Int { .. }
@@ -79,7 +78,7 @@ pub(crate) fn selected(column: &ColumnDefinition) -> String {
     }
 }
 
-/// Appends a selected value; None is NULL.
+/// Appends a selected value as a literal; `None` is NULL.
 pub(crate) fn push_selected(
     out: &mut Vec<u8>,
     definition: &TableDefinition,
@@ -116,7 +115,7 @@ fn double(kind: &SqlType, text: &[u8]) -> Option<Value> {
     Some(if *kind == SqlType::Float { Value::Float(number as f32) } else { Value::Double(number) })
 }
 
-/// Appends a value of a row image.
+/// Appends a row image value as a literal.
 pub(crate) fn push_value(
     out: &mut Vec<u8>,
     definition: &TableDefinition,
@@ -124,7 +123,7 @@ pub(crate) fn push_value(
     value: &Value,
 ) -> Result<(), UndoError> {
     match (Encoding::of(&column.kind), value) {
-        // Half as long as digits.
+        // Half the size of a hex literal.
         (Encoding::Binary, Value::Bytes(bytes)) => push_quoted(out, "binary", bytes),
         (Encoding::Text, Value::Bytes(bytes)) => push_quoted(out, charset(&column.kind), bytes),
         _ => out.extend_from_slice(image::written(definition, column, value)?.as_bytes()),
@@ -132,7 +131,7 @@ pub(crate) fn push_value(
     Ok(())
 }
 
-/// A selected value of a key as SQL that compares with its column as the value itself.
+/// Converts a selected key value to a literal that compares exactly with its column.
 pub(crate) fn key_literal(
     definition: &TableDefinition,
     column: &ColumnDefinition,
@@ -152,7 +151,7 @@ pub(crate) fn key_literal(
     })
 }
 
-/// The character set that a text is read and written in.
+/// Returns the character set in which a column is read and written.
 fn charset(kind: &SqlType) -> &str {
     match kind {
         SqlType::Text { charset } => charset,
@@ -160,8 +159,8 @@ fn charset(kind: &SqlType) -> &str {
     }
 }
 
-/// Appends a string literal. The session's character set is UTF-8, in which no byte of a longer
-/// character looks like a quote or a backslash, and backslashes escape.
+/// Appends a string literal. The session uses backslash escapes and UTF-8, in which no byte of a
+/// multibyte character can be mistaken for a quote or a backslash.
 fn push_quoted(out: &mut Vec<u8>, charset: &str, bytes: &[u8]) {
     out.push(b'_');
     out.extend_from_slice(charset.as_bytes());

@@ -1,6 +1,6 @@
-//! The handle by which a workflow drives one move, step by step. Every step may be repeated, and begins by
-//! what is on the servers: a new driver with a new owner's name goes on where the last one was. Dropping
-//! a step's future, or the whole handle, loses nothing.
+//! The handle through which a workflow runs one move, step by step. Every step is idempotent and
+//! starts from the state on the servers, so a new driver with a new owner name resumes where the
+//! last one stopped. Dropping a step's future, or the whole handle, loses nothing.
 
 use crate::{
     error::{MoveError, Side},
@@ -28,26 +28,25 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinHandle};
 
-/// How long comparing may wait for the stream.
+/// How long verification waits for the change stream to drain.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Between two looks at a server's open transactions: InnoDB shows what it has gathered before to whoever
-/// looks again within a tenth of a second, however long that goes on.
+/// Polling interval for open transactions. InnoDB keeps returning its cached list for as long as
+/// queries are less than 100 ms apart.
 const LOOK_PAUSE: Duration = Duration::from_millis(700);
 
-/// One move; see the module's text.
+/// Runs the steps of one move between two servers.
 #[derive(Debug)]
 pub struct Mover {
     spec: Arc<MoveSpec>,
     settings: Settings,
     pace: Arc<Pace>,
     running: Option<Running>,
-    /// The direction in which there is nothing to carry now.
+    /// The active direction, if it needs no flow because the receiver already has the rows.
     resting: Option<Direction>,
     purged: AtomicU64,
 }
 
-/// A flow and its task.
 struct Running {
     flow: Arc<Flow>,
     task: JoinHandle<MoveError>,
@@ -67,33 +66,33 @@ impl Drop for Running {
     }
 }
 
-/// How far a move is by what is on its servers.
+/// The cutovers recorded on a move's servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Switches {
-    /// The epoch of the last switch to the target.
+    /// The epoch of the last cutover to the target.
     pub forward: Option<u64>,
-    /// The epoch of the last switch back to the source.
+    /// The epoch of the last cutover back to the source.
     pub reverse: Option<u64>,
 }
 
 impl Mover {
-    /// A driver for a move. Nothing is done yet.
+    /// Creates a mover without starting it.
     ///
     /// # Errors
-    /// A name that is too long, or too many tables.
+    /// A name is empty or too long, or the number of tables or apply workers is out of range.
     pub fn new(spec: MoveSpec, settings: Settings) -> Result<Self, MoveError> {
         let named = |name: &str| !name.is_empty() && name.len() <= NAME_MAX;
         let reason = if !named(&spec.id) || !named(&spec.owner) {
-            Some(format!("names have 1 to {NAME_MAX} bytes"))
+            Some(format!("the move id and owner name must be 1 to {NAME_MAX} bytes long"))
         } else if spec.tables.is_empty() || spec.tables.len() > TABLES_MAX {
-            Some(format!("a move has 1 to {TABLES_MAX} tables"))
+            Some(format!("it must have 1 to {TABLES_MAX} tables"))
         } else if settings.lanes == 0 {
-            Some("there must be a lane".to_owned())
+            Some("it needs at least one apply worker".to_owned())
         } else {
             None
         };
         if let Some(reason) = reason {
-            return Err(MoveError::Step { id: spec.id, step: "be driven", reason });
+            return Err(MoveError::Step { id: spec.id, step: "be created", reason });
         }
         Ok(Self {
             spec: Arc::new(spec),
@@ -105,21 +104,21 @@ impl Mover {
         })
     }
 
-    /// The same, at a pace that it shares with others.
+    /// Makes this mover share `pace` with other movers.
     #[must_use]
     pub fn at_pace(self, pace: Arc<Pace>) -> Self {
         Self { pace, ..self }
     }
 
-    /// What its copy keeps to.
+    /// Returns the throttle of the copy.
     pub fn pace(&self) -> &Arc<Pace> {
         &self.pace
     }
 
-    /// What could make the move fail.
+    /// Runs the preflight checks.
     ///
     /// # Errors
-    /// A server cannot be asked.
+    /// A server cannot be queried.
     pub async fn preflight(&self) -> Result<Vec<Finding>, MoveError> {
         preflight::preflight(&self.spec).await
     }
@@ -144,13 +143,13 @@ impl Mover {
         MoveError::Step { id: self.spec.id.clone(), step, reason: reason.into() }
     }
 
-    /// Makes the tables that state is kept in, on both servers, and notes where the change stream begins.
-    /// Nothing of the user's tables is touched.
+    /// Creates the state tables on both servers and records the binlog position at which the change
+    /// stream starts. Does not touch user tables.
     ///
     /// # Errors
-    /// A server refuses, or has tables of a version that is not known.
+    /// A statement fails, or a server has state tables of an unsupported version.
     pub async fn prepare(&self) -> Result<(), MoveError> {
-        const WHAT: &str = "its tables of moves";
+        const WHAT: &str = "creating the move state tables";
         let (mut source, mut target) =
             (self.session(Side::Source).await?, self.session(Side::Target).await?);
         for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
@@ -161,7 +160,8 @@ impl Mover {
             let version: Option<u32> = version.and_then(|text| text.parse().ok());
             if version != Some(state::VERSION) {
                 let reason = format!(
-                    "the {side} has tables of moves of version {}, and this program knows {}",
+                    "the move state tables on the {side} have version {}, but this binary \
+                     supports version {}",
                     version.unwrap_or(0),
                     state::VERSION
                 );
@@ -180,18 +180,18 @@ impl Mover {
         Ok(())
     }
 
-    /// Whether [`Mover::prepare`] was done, by this driver or one before it.
+    /// Whether this or an earlier driver has run [`Mover::prepare`].
     ///
     /// # Errors
-    /// The target cannot be asked.
+    /// The target cannot be queried.
     pub async fn is_prepared(&self) -> Result<bool, MoveError> {
         Ok(self.record(Direction::Forward).await?.is_some())
     }
 
-    /// What the servers say of switches, as a new driver needs it: a switch is there or not.
+    /// Reads the cutover records, from which a new driver learns whether a cutover happened.
     ///
     /// # Errors
-    /// A server cannot be asked.
+    /// A server cannot be queried.
     pub async fn switches(&self) -> Result<Switches, MoveError> {
         let forward = self.record(Direction::Forward).await?;
         let reverse = self.record(Direction::Reverse).await?;
@@ -199,11 +199,11 @@ impl Mover {
         Ok(Switches { forward: epoch(forward), reverse: epoch(reverse) })
     }
 
-    /// Whether the source is another server than the one whose log the flow to the target follows, as after a
-    /// failover: nothing says which of the changes that were carried it has.
+    /// Whether the source differs from the server whose binlog the forward flow follows, as after a
+    /// failover. It is then unknown which of the replicated changes the source has.
     ///
     /// # Errors
-    /// A server cannot be asked.
+    /// A server cannot be queried.
     pub async fn began_elsewhere(&self) -> Result<bool, MoveError> {
         let Some(record) = self.record(Direction::Forward).await? else { return Ok(false) };
         let mut source = self.session(Side::Source).await?;
@@ -215,12 +215,12 @@ impl Mover {
         flow::read_record(&mut session, &self.names(direction)).await
     }
 
-    /// Begins the flow in a direction, or goes on with it: copy and change stream to the target, or, after
-    /// a switch, the change stream that keeps the other side current. A flow that this handle runs in
-    /// the same direction goes on; in the other, it must have been ended by a switch.
+    /// Starts or resumes the flow in `direction`: copy and change stream to the target or, after a
+    /// cutover, reverse replication. A flow already running in this direction continues; one in the
+    /// opposite direction must have been ended by a cutover.
     ///
     /// # Errors
-    /// It was not prepared, or the last switch was not in the other direction.
+    /// The move is not prepared, or the last cutover was not in the opposite direction.
     pub async fn start(&mut self, direction: Direction) -> Result<(), MoveError> {
         if let Some(running) = &self.running
             && running.flow.names.direction == direction
@@ -242,27 +242,27 @@ impl Mover {
         match (mine, turned) {
             (_, Some(other)) => self.begin_back(direction, &other).await?,
             (Some(Record { switched: None, .. }), None) => {}
-            (Some(_), None) => return Err(self.step("start", "its units are switched")),
-            (None, None) => return Err(self.step("start", "it is not prepared")),
+            (Some(_), None) => return Err(self.step("start", "it has already been cut over")),
+            (None, None) => return Err(self.step("start", "it has not been prepared")),
         }
         if self.spec.carries(direction) {
             self.spawn(direction);
         } else {
             let mut session = self.session(sender(direction).other()).await?;
             let claim = self.names(direction).claim();
-            flow::transaction(&mut session, "the state of the move", &claim).await?;
+            flow::transaction(&mut session, "claiming the move", &claim).await?;
             self.resting = Some(direction);
         }
         Ok(())
     }
 
-    /// A flow that begins where the other one was ended by a switch.
+    /// Records a new flow that starts where a cutover ended the opposite one.
     async fn begin_back(&self, direction: Direction, other: &Record) -> Result<(), MoveError> {
         let mut session = self.session(sender(direction).other()).await?;
         let names = self.names(direction);
         let since = other.switched.unwrap_or(0);
         let statements = names.begin(since, other.lanes, &other.back_server, &other.back);
-        flow::transaction(&mut session, "the state of the move", &statements).await?;
+        flow::transaction(&mut session, "saving the move's state", &statements).await?;
         Ok(())
     }
 
@@ -282,22 +282,22 @@ impl Mover {
         self.running = Some(Running { flow, task });
     }
 
-    /// Ends the flow that runs, where it is; [`Mover::start`] goes on with it.
+    /// Stops the running flow; [`Mover::start`] resumes it.
     pub async fn stop(&mut self) {
         self.resting = None;
         if let Some(mut running) = self.running.take() {
             running.task.abort();
-            // Nothing of it writes any more after this.
+            // Wait for the task to end, so that the flow writes nothing after this.
             let _ = (&mut running.task).await;
         }
     }
 
     pub(crate) fn flow(&self, step: &'static str) -> Result<&Arc<Flow>, MoveError> {
-        let running = self.running.as_ref().ok_or_else(|| self.step(step, "nothing runs"))?;
+        let running = self.running.as_ref().ok_or_else(|| self.step(step, "it is not running"))?;
         Ok(&running.flow)
     }
 
-    /// How far the flow is that runs.
+    /// Returns the progress of the running flow.
     pub fn progress(&self) -> Progress {
         if self.resting.is_some() {
             return Progress { copied: true, lag_ms: Some(0), ..Progress::default() };
@@ -305,7 +305,7 @@ impl Mover {
         self.running.as_ref().map(|running| running.flow.progress()).unwrap_or_default()
     }
 
-    /// What the flow does that runs.
+    /// Returns the state of the flow, or `None` if none is started.
     pub fn state(&self) -> Option<FlowState> {
         if self.resting.is_some() {
             return Some(FlowState::Running);
@@ -316,12 +316,12 @@ impl Mover {
     /// Waits until every row has been copied.
     ///
     /// # Errors
-    /// Nothing runs, or it cannot go on.
+    /// No flow is running, or the flow fails.
     pub async fn copied(&self) -> Result<(), MoveError> {
         if self.resting.is_some() {
             return Ok(());
         }
-        let flow = self.flow("be copied")?;
+        let flow = self.flow("complete its copy")?;
         let (mut copied, mut state) = (flow.copied.subscribe(), flow.state.subscribe());
         tokio::select! {
             done = copied.wait_for(|copied| *copied) => done.map(|_| ()).map_err(|_| MoveError::Stopped),
@@ -331,17 +331,17 @@ impl Mover {
         }
     }
 
-    /// Waits until everything that the sender has committed by now is on the receiver.
+    /// Waits until the receiver has applied everything that the sender has committed so far.
     ///
     /// # Errors
-    /// Nothing runs, it cannot go on, or the time is over.
+    /// No flow is running, the flow fails, or `limit` elapses.
     pub async fn drain(&self, limit: Duration) -> Result<Position, MoveError> {
-        let flow = self.flow("be drained")?;
+        let flow = self.flow("catch up")?;
         let mut session = self.session(sender(flow.names.direction)).await?;
         drain(flow, &mut session, limit).await
     }
 
-    /// Waits until everything before this position of the sender's log is on the receiver.
+    /// Waits until the receiver has applied the sender's binlog up to `position`.
     ///
     /// # Errors
     /// As [`Mover::drain`].
@@ -350,29 +350,29 @@ impl Mover {
         if reached >= *position {
             return Ok(());
         }
-        Err(self.step("be drained", format!("its log ends at {reached}, before {position}")))
+        Err(self.step("catch up", format!("the binlog ends at {reached}, before {position}")))
     }
 
-    /// Where the sender's log ends now.
+    /// Returns the current end of the sender's binlog.
     ///
     /// # Errors
-    /// It cannot be asked.
+    /// No flow is running, or the sender cannot be queried.
     pub async fn end_of_log(&self) -> Result<Position, MoveError> {
-        let side = sender(self.flow("be asked")?.names.direction);
+        let side = sender(self.flow("read the binlog position")?.names.direction);
         source::end_of_log(&mut self.session(side).await?, side).await
     }
 
-    /// Compares all rows of the units on both servers, while everything goes on. The copy must be done.
+    /// Compares the moving rows on both servers, online. The copy must be complete.
     ///
     /// # Errors
-    /// A server cannot be asked, or the flow does not go on.
+    /// A server cannot be queried, or the flow is not making progress.
     pub async fn verify(&self) -> Result<Verified, MoveError> {
         if self.resting.is_some() {
             return Ok(Verified::default());
         }
         let flow = self.flow("be verified")?;
         if !*flow.copied.borrow() {
-            return Err(self.step("be verified", "its copy is not done"));
+            return Err(self.step("be verified", "the copy has not finished"));
         }
         let drained = || async {
             let mut session = self.session(sender(flow.names.direction)).await?;
@@ -382,38 +382,38 @@ impl Mover {
         verify::verify(&self.spec, sender(flow.names.direction), drained).await
     }
 
-    /// Takes the record of a switch back that the catalog has not heard of and never will: the flow in
-    /// this direction goes on when it is started.
+    /// Clears a cutover record that never reached the catalog and never will, so that the flow in
+    /// `direction` resumes when it is started.
     ///
     /// # Errors
-    /// The receiver cannot be asked, or has no such flow.
+    /// The receiver cannot be queried, or has no such flow.
     pub async fn unrecord_switch(&mut self, direction: Direction) -> Result<(), MoveError> {
         self.stop().await;
         let mut session = self.session(sender(direction).other()).await?;
         let sql = self.names(direction).unsave_switch();
-        match session.one("the record of a switch", &sql).await?.affected {
+        match session.one("clearing the cutover record", &sql).await?.affected {
             1 => Ok(()),
-            _ => Err(self.step("go on", "there is no record of its flow")),
+            _ => Err(self.step("resume", "its saved state is missing")),
         }
     }
 
-    /// The direction of the flow that runs.
+    /// Returns the direction of the running flow.
     pub fn direction(&self) -> Option<Direction> {
         let running = self.running.as_ref().map(|running| running.flow.names.direction);
         running.or(self.resting)
     }
 
-    /// Waits until every transaction is over that is open on a server now: an older one may read by a
-    /// snapshot of before the switch.
+    /// Waits for all transactions that are currently open on a server to end: they may be reading
+    /// from a snapshot taken before the cutover.
     ///
     /// # Errors
-    /// It cannot be asked.
+    /// The server cannot be queried.
     pub async fn outlived(&self, side: Side) -> Result<(), MoveError> {
         const OPEN: &str = "SELECT trx_id, trx_started FROM information_schema.innodb_trx";
         let mut session = self.session(side).await?;
         let mut open = None;
         loop {
-            let rows = session.one("its open transactions", OPEN).await?.rows;
+            let rows = session.one("listing open transactions", OPEN).await?.rows;
             let now: BTreeSet<_> = rows.into_iter().collect();
             let old = open.get_or_insert_with(|| now.clone());
             if old.is_disjoint(&now) {
@@ -423,10 +423,10 @@ impl Mover {
         }
     }
 
-    /// Deletes the units' rows from a server that does not own them any more.
+    /// Deletes the moving rows from the server that does not own them. Safe to retry.
     ///
     /// # Errors
-    /// A server refuses, or another driver has taken over. It may be run again.
+    /// A statement fails, or another driver has taken over.
     pub async fn purge(&mut self, side: Side) -> Result<(), MoveError> {
         self.stop().await;
         let brought = match side {
@@ -434,18 +434,18 @@ impl Mover {
             Side::Target => Direction::Forward,
         };
         if !self.spec.carries(brought) {
-            // They are its own whoever owns them.
+            // This side holds a copy of every row, whichever side owns them.
             return Ok(());
         }
         purge::purge(&self.spec, &self.names(Direction::Forward), side, &self.purged).await
     }
 
-    /// Rows that this handle has purged.
+    /// Returns the number of rows that this handle has purged.
     pub fn purged(&self) -> u64 {
         self.purged.load(Ordering::Relaxed)
     }
 
-    /// Ends the move before its switch: the target's rows go. [`Mover::forget`] ends it altogether.
+    /// Cancels the move before cutover by purging the target. [`Mover::forget`] removes its state.
     ///
     /// # Errors
     /// As [`Mover::purge`].
@@ -453,26 +453,26 @@ impl Mover {
         self.purge(Side::Target).await
     }
 
-    /// Takes the move's own state away from both servers.
+    /// Deletes the move's state from both servers.
     ///
     /// # Errors
-    /// A server refuses.
+    /// A statement fails.
     pub async fn forget(&mut self) -> Result<(), MoveError> {
         self.stop().await;
         let statements = self.names(Direction::Forward).forget();
         for side in [Side::Source, Side::Target] {
             let mut session = self.session(side).await?;
-            // It may be given up before anything was prepared.
+            // The move may have been cancelled before its state tables were created.
             for sql in state::SETUP {
-                session.one("its tables of moves", sql).await?;
+                session.one("creating the move state tables", sql).await?;
             }
-            flow::transaction(&mut session, "the end of a move", &statements).await?;
+            flow::transaction(&mut session, "deleting the move's state", &statements).await?;
         }
         Ok(())
     }
 }
 
-/// Waits until everything is on the receiver that the sender has committed when this session writes a mark.
+/// Writes a marker on the sender and waits until the receiver has applied everything before it.
 pub(crate) async fn drain(
     flow: &Flow,
     session: &mut Session,
@@ -482,7 +482,7 @@ pub(crate) async fn drain(
     let drained = async {
         let mark = flow.marks.next();
         let reached = flow.marks.wait(mark);
-        session.one("a mark in its log", &flow.names.mark(DRAIN_PLACE, mark)).await?;
+        session.one("writing a binlog marker", &flow.names.mark(DRAIN_PLACE, mark)).await?;
         tokio::select! {
             reached = reached => reached.map_err(|_| MoveError::Stopped),
             failed = state.wait_for(|state| matches!(state, FlowState::Failed(_))) => {

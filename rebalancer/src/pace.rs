@@ -1,5 +1,5 @@
-//! How fast rows are copied: never faster than asked for, and slower while somebody suffers. All copies of
-//! a job keep to one pace.
+//! Throttles the copy: enforces the configured rate limit, and slows down while client latency or
+//! replica lag is too high. All copies of a job share one throttle.
 
 use crate::foreground::{Clients, Foreground};
 use parking_lot::Mutex;
@@ -7,14 +7,14 @@ use shardline_model::moves;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-/// How often a pause is looked at again.
+/// Interval at which a pause checks whether it can end.
 const PAUSE_STEP: Duration = Duration::from_millis(100);
-/// How far replicas may be behind where nobody says it.
+/// Default limit on replica lag.
 const REPLICA_LAG_MAX_MS: u64 = 10_000;
-/// Chunks that a job reads at a time, however many moves it has.
+/// Maximum number of chunks that a job reads concurrently, across all of its moves.
 const CHUNKS_AT_ONCE: u32 = 8;
 
-/// What some copies keep to together.
+/// A throttle shared by several copies.
 #[derive(Debug)]
 pub struct Pace {
     throttle: watch::Sender<Throttle>,
@@ -37,7 +37,7 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// What the copies have to keep to, all together, from now on.
+    /// Sets the limits that apply to all copies combined.
     pub fn set_throttle(&self, throttle: Throttle) {
         self.throttle.send_if_modified(|old| {
             let changes = *old != throttle;
@@ -46,7 +46,7 @@ impl Pace {
         });
     }
 
-    /// What others feel, a second after the last time.
+    /// Reports client latency and replica lag. Call it once per second.
     pub fn set_load(&self, load: Load) {
         let throttle = self.throttle.borrow().clone();
         let lag = load.replica_lag_ms.zip(throttle.replica_lag_max_ms);
@@ -55,25 +55,25 @@ impl Pace {
         self.foreground.lock().hear(now, load.clients, limit, lagging);
     }
 
-    /// How fast, and why.
+    /// Returns the current duty cycle and the client latency behind it.
     pub fn status(&self) -> PaceStatus {
         let foreground = self.foreground.lock();
         PaceStatus { share: foreground.share, felt_ms: foreground.felt }
     }
 
-    /// Whether clients are to be let in between.
+    /// Whether there is client traffic to throttle for.
     pub(crate) fn yields(&self) -> bool {
         self.foreground.lock().felt.is_some()
     }
 
-    /// Returns when a chunk may be begun, which is one at a time where clients are to be let in; it is done when
-    /// the turn is dropped.
+    /// Waits for permission to start a chunk; drop the permit when the chunk is done. Under client
+    /// load, only one chunk runs at a time.
     pub(crate) async fn leave(&self) -> Option<SemaphorePermit<'_>> {
         let places = if self.yields() { CHUNKS_AT_ONCE } else { 1 };
-        // It is never closed.
+        // The semaphore is never closed.
         let turn = self.turns.acquire_many(places).await.ok();
         loop {
-            // Its sender is here.
+            // Cannot fail: `self` holds the sender.
             let _ = self.throttle.subscribe().wait_for(|throttle| !throttle.paused).await;
             if !self.foreground.lock().rests() {
                 return turn;
@@ -82,7 +82,7 @@ impl Pace {
         }
     }
 
-    /// The pause after a chunk that took so long.
+    /// Sleeps after a chunk of `bytes` that took `took`. Wakes early if the limits change.
     pub(crate) async fn pause(&self, bytes: u64, took: Duration) {
         let throttle = self.throttle.borrow().clone();
         let (now, share) = (self.begun.elapsed(), self.foreground.lock().share);
@@ -98,24 +98,24 @@ impl Pace {
     }
 }
 
-/// What the copy has to keep to. Everything may change while it runs.
+/// Limits on the copy. All of them can be changed while it runs.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Throttle {
-    /// No new chunk is begun.
+    /// Whether to stop starting new chunks.
     pub paused: bool,
-    /// Megabytes (10^6 bytes) of rows a second at most.
+    /// Maximum copy rate in MB/s (10^6 bytes); `None` is unlimited.
     pub max_mbps: Option<f64>,
-    /// Replicas may be behind by so much.
+    /// Maximum replica lag in milliseconds; `None` is unlimited.
     pub replica_lag_max_ms: Option<u64>,
-    /// The clients' statements may take so long at their 99th percentile; by what is usual when None.
+    /// Maximum client p99 latency in milliseconds; `None` derives it from the baseline.
     pub foreground_max_ms: Option<f64>,
 }
 
-/// What a job's throttle says at a minute of the day.
+/// Evaluates a job's throttle settings at `minute` of the day.
 pub(crate) fn throttle(wanted: &moves::Throttle, minute: u16) -> Throttle {
     let within = |(from, until): (u16, u16)| match from <= until {
         true => (from..until).contains(&minute),
-        // Over midnight.
+        // The window spans midnight.
         false => minute >= from || minute < until,
     };
     Throttle {
@@ -132,39 +132,39 @@ pub(crate) fn minute_of_day() -> u16 {
     u16::try_from(now.as_secs() / 60 % (24 * 60)).unwrap_or(0)
 }
 
-/// What others feel, as far as it is known.
+/// The load measurements that drive throttling.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// How far the replica that is farthest behind is behind.
+    /// Highest replica lag in milliseconds, if known.
     pub replica_lag_ms: Option<u64>,
-    /// What clients feel; None when there are none to speak of.
+    /// Client latency; `None` if client traffic is negligible.
     pub clients: Option<Clients>,
 }
 
-/// How fast the copies of a job are, and why.
+/// The throttling status of a job.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct PaceStatus {
-    /// The part of their time in which they work.
+    /// Duty cycle: the fraction of the time in which the copies work.
     pub share: f64,
-    /// What clients feel and what they may, in milliseconds at the 99th percentile.
+    /// Client p99 latency and its limit, in milliseconds; `None` without client traffic.
     pub felt_ms: Option<(f64, f64)>,
 }
 
 /// Decides the pause after each chunk.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
-    /// Until when what was copied is paid for, in microseconds of the caller's clock.
+    /// When the bytes copied so far are within the rate limit, in microseconds of `now`.
     paid_us: f64,
 }
 
-/// How far the copy may save up.
+/// Maximum burst credit, in microseconds.
 const BURST_US: f64 = 200_000.0;
-/// The longest pause at once; then the throttle is asked again.
+/// Maximum pause after one chunk, in microseconds.
 const PAUSE_MAX_US: f64 = 2_000_000.0;
 
 impl Pacer {
-    /// The pause after a chunk of so many bytes that took so long and ended now, when a copy may work in
-    /// `share` of its time.
+    /// Returns the pause after a chunk of `bytes` that took `took` and ended at `now`, given the
+    /// duty cycle `share`.
     pub(crate) fn pause(
         &mut self,
         now: Duration,
@@ -177,7 +177,7 @@ impl Pacer {
         let now_us = now.as_secs_f64() * 1e6;
         let mut debt = 0.0;
         if let Some(limit) = max_mbps.filter(|limit| *limit > 0.0) {
-            // Megabytes a second are bytes a microsecond.
+            // 1 MB/s is one byte per microsecond.
             self.paid_us = self.paid_us.max(now_us - BURST_US) + bytes as f64 / limit;
             debt = (self.paid_us - now_us).max(0.0);
         }

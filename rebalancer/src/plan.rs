@@ -1,5 +1,5 @@
-//! The planner: from what is where and what is wanted to another placement, and from one placement to
-//! another as the fewest moves. Pure and deterministic; it measures nothing and moves nothing.
+//! The rebalance planner: derives a new placement from the current sizes and a goal, and the fewest
+//! moves between two placements. Deterministic and without I/O.
 
 mod balance;
 pub mod forecast;
@@ -26,53 +26,53 @@ use std::{
 /// Units of one placement that go from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// What goes.
+    /// The units to move.
     pub units: Units,
-    /// Its owner now.
+    /// The current owner.
     pub from: ShardId,
-    /// Its owner afterwards.
+    /// The new owner.
     pub to: ShardId,
 }
 
-/// Why there is no plan.
+/// Why a rebalance cannot be planned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// The function changes: that is a full redistribution.
-    #[error("the placements have different sharding functions; a full redistribution is needed")]
+    /// The sharding function changes, which requires resharding.
+    #[error("the placements use different sharding functions; reshard the table instead")]
     FunctionChanges,
-    /// Keys that have an owner now would have none.
-    #[error("keys of shard {from} would have no owner")]
+    /// Keys that currently have an owner would have none.
+    #[error("some keys on shard {from} would have no owner")]
     OwnerLost {
-        /// Their owner now.
+        /// The current owner of those keys.
         from: ShardId,
     },
-    /// There is no shard to move to.
-    #[error("there is no shard to hold the data")]
+    /// There is no target shard.
+    #[error("no target shard is available for the data")]
     NoShards,
-    /// Units that are none of the placement.
-    #[error("these units are not of the table's placement: {0}")]
+    /// The units do not fit the placement.
+    #[error("the units do not match the table's placement: {0}")]
     Units(#[from] UnitsError),
-    /// The goal is one of another sharding function.
-    #[error("{wanted} is possible for tables sharded by {function} only")]
+    /// The goal requires a different sharding function.
+    #[error("{wanted} requires a table sharded by {function}")]
     OtherFunction {
-        /// What was wanted.
+        /// The requested operation.
         wanted: &'static str,
-        /// For which function it is.
+        /// The sharding functions that support it.
         function: &'static str,
     },
     /// The key has no owner.
     #[error("no shard owns that key")]
     NoOwner,
     /// The lowest interval has none below it.
-    #[error("there is no interval below that one")]
+    #[error("cannot merge the lowest range: there is no range below it")]
     NothingBelow,
 }
 
-/// The moves that lead from one placement to another: every key whose owner changes is in
-/// exactly one move, no other key is in any. `types` are the group's key types.
+/// Returns the moves from one placement to another. Every key whose owner changes is in exactly one
+/// move, and no other key is in any. `types` are the group's key types.
 ///
 /// # Errors
-/// When the function changes, or keys would lose their owner.
+/// The sharding function changes, or keys would lose their owner.
 pub fn moves(from: &Placement, to: &Placement, types: &[KeyType]) -> Result<Vec<Move>, PlanError> {
     match (from, to) {
         (Placement::Hash(from), Placement::Hash(to)) => Ok(slot_moves(from, to)),
@@ -84,12 +84,12 @@ pub fn moves(from: &Placement, to: &Placement, types: &[KeyType]) -> Result<Vec<
     }
 }
 
-/// The slot map that is even over `shards` and moves the fewest slots: shards keep what
-/// they have up to their share, and what others have too much of fills the rest. Growing from
-/// n to n+1 shards moves one slot in n+1; a shard that is not in `shards` is drained.
+/// Balances slots across `shards`, moving as few as possible: each shard keeps its slots up to its
+/// share, and the surplus fills the rest. Growing from n to n+1 shards moves 1/(n+1) of the slots.
+/// A shard that is not in `shards` is drained.
 ///
 /// # Errors
-/// [`PlanError::NoShards`] without shards.
+/// [`PlanError::NoShards`] if `shards` is empty.
 pub fn even_slots(from: &SlotMap, shards: &BTreeSet<ShardId>) -> Result<SlotMap, PlanError> {
     if shards.is_empty() {
         return Err(PlanError::NoShards);
@@ -116,8 +116,8 @@ pub fn even_slots(from: &SlotMap, shards: &BTreeSet<ShardId>) -> Result<SlotMap,
     SlotMap::from_owners(&owners).ok_or(PlanError::NoShards)
 }
 
-/// How many slots each shard gets. The odd ones go to those that have the most now, so
-/// that they need not move.
+/// Returns each shard's target slot count. The remainder goes to the shards that currently have the
+/// most slots, to avoid moving it.
 fn shares(owners: &[ShardId], shards: &BTreeSet<ShardId>) -> BTreeMap<ShardId, usize> {
     let mut have: BTreeMap<ShardId, usize> = shards.iter().map(|shard| (*shard, 0)).collect();
     for owner in owners {
@@ -152,7 +152,7 @@ fn slot_moves(from: &SlotMap, to: &SlotMap) -> Vec<Move> {
         .collect()
 }
 
-/// The order of exclusive upper bounds; MAXVALUE is the last.
+/// Compares exclusive upper bounds; `None` (MAXVALUE) sorts last.
 fn compare_ends(left: Option<&Key>, right: Option<&Key>, types: &[KeyType]) -> Ordering {
     match (left, right) {
         (Some(left), Some(right)) => compare_keys(left, right, types),
@@ -188,7 +188,7 @@ fn interval_moves(
     Ok(moves)
 }
 
-/// Adds an interval, joined to the last move when it goes on where that ends.
+/// Appends an interval, merging it into the last move if they are adjacent.
 fn push_interval(
     moves: &mut Vec<Move>,
     (start, end): (Option<Key>, Option<Key>),
@@ -228,7 +228,7 @@ fn value_moves(from: &ListMap, to: &ListMap) -> Result<Vec<Move>, PlanError> {
     Ok(moves)
 }
 
-/// The two owners when they differ; keys without an owner have no rows to move.
+/// Returns the old and new owner if they differ. Keys without an owner have no rows to move.
 fn changed(
     old: Option<ShardId>,
     new: Option<ShardId>,

@@ -1,5 +1,5 @@
-//! What could make a move fail, found before it begins: each finding says what, where, why and what to
-//! do. Nothing is changed on any server but the tables of `_shardline`.
+//! Preflight checks: find what could make a move fail before it starts. Each finding states the
+//! location, the problem and the fix. The checks modify only tables in `_shardline`.
 
 use crate::{
     error::{MoveError, Side},
@@ -17,27 +17,27 @@ mod collations;
 mod schema;
 mod server;
 
-/// How bad a finding is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// The move may begin, and may have to wait or be repeated.
+    /// The move may start, but may have to wait or be retried.
     Warning,
-    /// The move must not begin.
+    /// The move must not start.
     Blocking,
 }
 
-/// One finding.
+/// A problem found by a preflight check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// How bad it is.
+    /// Whether the finding blocks the move.
     pub severity: Severity,
-    /// Its name, which stays the same: `primary_key`, `binlog_format` ...
+    /// Stable identifier, such as `primary_key` or `binlog_format`.
     pub code: &'static str,
-    /// Which server, table or key.
+    /// The affected server, table or key.
     pub place: String,
     /// What was found and why it matters.
     pub problem: String,
-    /// What to do.
+    /// How to fix the problem.
     pub advice: String,
 }
 
@@ -63,10 +63,10 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Looks at both servers and at every table.
+/// Checks both servers and every table.
 ///
 /// # Errors
-/// A server cannot be asked. What is wrong with it is a finding, no error.
+/// A server cannot be queried. A misconfigured server yields a finding, not an error.
 pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     let units = Membership::new(spec);
     let mut source = Session::open(Side::Source, endpoint(spec, Side::Source), READING).await?;
@@ -87,7 +87,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
                 "definition",
                 format!("{} on the source", table.full_name()),
                 error.to_string(),
-                "change the table, or leave it out of the group",
+                "alter the table, or remove it from the colocation group",
             )),
             Err(error) => return Err(error),
         }
@@ -112,7 +112,7 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
     Ok(findings)
 }
 
-/// Rows of the units that are on the target already.
+/// Reports tables that already have rows of the moving units on the target.
 async fn rows_there(
     target: &mut Session,
     spec: &MoveSpec,
@@ -121,14 +121,17 @@ async fn rows_there(
     let mut findings = Vec::new();
     for table in read_tables(target, Side::Target, spec, units).await? {
         let sql = format!("SELECT 1 FROM {} WHERE {} LIMIT 1", table.sql_name, table.inside);
-        if target.one("rows of the units", &sql).await?.rows.is_empty() {
+        if target.one("checking for existing rows", &sql).await?.rows.is_empty() {
             continue;
         }
         findings.push(Finding::blocking(
             "rows_on_target",
             format!("{} on the target", table.name),
-            "it has rows of the units, which nobody has moved",
-            format!("look at them (SELECT ... WHERE {}), and delete them there", table.inside),
+            "the table already has rows with keys that are about to move here",
+            format!(
+                "inspect them (SELECT ... WHERE {}), then delete them on the target",
+                table.inside
+            ),
         ));
     }
     Ok(findings)

@@ -1,4 +1,4 @@
-//! How far a move is: numbers that its tasks count, and what people are told of them.
+//! Progress of a move: the counters that its tasks update, and the report derived from them.
 
 use crate::error::MoveError;
 use parking_lot::Mutex;
@@ -9,44 +9,43 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Over how long the rate is told.
+/// The window over which the copy rate is averaged.
 const RATE_OVER: Duration = Duration::from_secs(10);
-/// Samples for it.
+/// Maximum number of samples in that window.
 const SAMPLES_MAX: usize = 200;
 
-/// How far one flow is.
+/// The progress of one flow.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Progress {
     /// Rows copied so far, restarts included.
     pub rows_copied: u64,
     /// Bytes of the statements that wrote them.
     pub bytes_copied: u64,
-    /// Rows that there will be, by the server's estimate.
+    /// The server's estimate of the total number of rows to copy.
     pub rows_estimated: u64,
     /// Whether every row has been copied.
     pub copied: bool,
-    /// Rows a second that are copied now.
+    /// Current copy rate, in rows per second.
     pub rows_per_second: f64,
-    /// Bytes a second that are copied now.
+    /// Current copy rate, in bytes per second.
     pub bytes_per_second: f64,
-    /// Seconds until the copy ends, by the estimate; None when nothing moves.
+    /// Estimated seconds until the copy ends; `None` while the copy rate is 0.
     pub eta_seconds: Option<u64>,
-    /// Rows written by the change stream since the driver began.
+    /// Rows written by the change stream since this driver started.
     pub rows_streamed: u64,
-    /// How old the newest change is that is not written yet, in milliseconds; None before the first
-    /// sign from the sender.
+    /// Change stream lag in milliseconds; `None` until the first heartbeat arrives.
     pub lag_ms: Option<u64>,
-    /// Bytes of the sender's log that are not applied yet.
+    /// Bytes of the sender's binlog that are not applied yet.
     pub lag_bytes: u64,
-    /// Everything before this is on the receiver.
+    /// The position up to which the sender's binlog is applied on the receiver.
     pub applied: Position,
-    /// How often the flow began anew after a loss.
+    /// Number of times the flow restarted after an error.
     pub restarts: u64,
-    /// What it waits for, when it is not at work.
+    /// The error that is blocking the flow, if any.
     pub waits_for: Option<MoveError>,
 }
 
-/// What tasks count.
+/// Counters shared by the tasks of a flow.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     pub(crate) rows_copied: AtomicU64,
@@ -59,7 +58,6 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Adds what was copied.
     pub(crate) fn copied(&self, rows: u64, bytes: u64) {
         let rows = self.rows_copied.fetch_add(rows, Ordering::Relaxed) + rows;
         let bytes = self.bytes_copied.fetch_add(bytes, Ordering::Relaxed) + bytes;
@@ -75,7 +73,7 @@ impl Meter {
         samples.push_back((now, rows, bytes));
     }
 
-    /// Starts counting at what an earlier driver has done.
+    /// Resets the counters to the saved progress.
     pub(crate) fn begin(&self, rows: u64, bytes: u64) {
         self.rows_copied.store(rows, Ordering::Relaxed);
         self.bytes_copied.store(bytes, Ordering::Relaxed);
@@ -83,7 +81,6 @@ impl Meter {
         self.sample(Instant::now(), rows, bytes);
     }
 
-    /// Rows and bytes a second.
     fn rates(&self) -> (f64, f64) {
         let samples = self.samples.lock();
         let (Some(first), Some(last)) = (samples.front(), samples.back()) else {
@@ -96,7 +93,6 @@ impl Meter {
         ((last.1 - first.1) as f64 / seconds, (last.2 - first.2) as f64 / seconds)
     }
 
-    /// What people are told.
     pub(crate) fn progress(&self, copied: bool) -> Progress {
         let of = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let (rows_copied, rows_estimated) = (of(&self.rows_copied), of(&self.rows_estimated));

@@ -1,6 +1,6 @@
-//! Takes the units' rows away from one server, in small pieces: from the source after a move has ended, from
-//! the target after one was cancelled. Its transactions are known as the move's own, so that no stream
-//! carries them.
+//! Deletes the moving rows from one server in small chunks: from the source after a move finishes,
+//! or from the target after it is cancelled. Its transactions are tagged as the move's own, so that
+//! no change stream replicates them.
 
 use crate::{
     chunk::{self, Range},
@@ -19,15 +19,14 @@ use std::{
     time::Duration,
 };
 
-/// Rows that one transaction looks at.
+/// Rows scanned per transaction.
 const ROWS: u64 = 2_000;
-/// The pause after a transaction, by the time that it took: others come first.
+/// Pause after each transaction, as a fraction of its duration, to leave time for clients.
 const PAUSE_SHARE: f64 = 0.25;
-/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-const WHAT: &str = "rows that have moved";
+const WHAT: &str = "purging moved rows";
 
-/// Deletes the rows; may be run again at any time. `gone` counts them.
+/// Deletes the rows and adds their number to `gone`. Safe to rerun at any time.
 pub(crate) async fn purge(
     spec: &MoveSpec,
     names: &Names,
@@ -37,7 +36,7 @@ pub(crate) async fn purge(
     let units = Membership::new(spec);
     let mut session = Session::open(side, endpoint(spec, side), WRITING).await?;
     for sql in state::SETUP {
-        session.one("its tables of moves", sql).await?;
+        session.one("creating the move state tables", sql).await?;
     }
     session.one(WHAT, &names.begin_purge()).await?;
     Yielding::begin(&mut session).await?;

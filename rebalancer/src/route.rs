@@ -1,5 +1,5 @@
-//! A transaction of the sender's log as changes for the lanes: only rows of the units, by what they were
-//! and what they became. Pure.
+//! Converts a binlog transaction into changes for the apply workers. The before and after images
+//! determine whether a row belongs to the moving units; other rows are dropped. No I/O.
 
 use crate::{
     batch::{Change, Op},
@@ -19,14 +19,14 @@ use std::{
     sync::Arc,
 };
 
-/// The database of the marks and of the appliers' own state.
+/// The database that holds the markers and the apply workers' state.
 const OWN: &str = "_shardline";
-/// Tables that an applier's or a purge's transaction writes: those transactions are never carried.
+/// Transactions that write these tables come from an apply worker or a purge and are skipped.
 const APPLIERS: [&str; 2] = ["move_lane", "move_purge"];
-/// Table maps whose columns are remembered.
+/// Capacity of the cache of column mappings per table map.
 const MAPS_MAX: usize = TABLES_MAX;
 
-/// Knows the tables of a move by name.
+/// Routes the row changes of a move's tables to the apply workers.
 #[derive(Debug)]
 pub(crate) struct Router {
     tables: Vec<Arc<Table>>,
@@ -36,16 +36,16 @@ pub(crate) struct Router {
     move_id: Vec<u8>,
     owner: Vec<u8>,
     places: HashMap<usize, (Arc<TableMap>, Places)>,
-    /// The answers to [`Router::unweighed`] for the transaction that is routed next.
+    /// Canonical values for the keys from [`Router::unweighed`], for the next transaction.
     pub(crate) weighed: Weighed,
 }
 
-/// What a transaction brings.
+/// The changes and markers in one transaction.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Routed {
-    /// Changes by lane.
+    /// Changes per apply worker.
     pub(crate) lanes: Vec<Vec<Op>>,
-    /// The marks of this driver.
+    /// The markers that this driver wrote.
     pub(crate) marks: Vec<u64>,
 }
 
@@ -82,13 +82,12 @@ impl Router {
         }
     }
 
-    /// The tables' numbers by database and name.
     pub(crate) fn names(&self) -> HashMap<(String, String), usize> {
         self.by_name.clone()
     }
 
-    /// Returns the shard key values of a transaction that a server must weigh. The others that have
-    /// a server collation go into [`Router::weighed`], since the cache may evict them.
+    /// Returns the shard key values whose collation weights must be fetched from a server. Values
+    /// with cached weights go into [`Router::weighed`], since the cache may evict them.
     ///
     /// # Errors
     /// A row does not match its table.
@@ -121,10 +120,10 @@ impl Router {
         self.by_name.get(&name).map(|number| self.tables[*number].clone())
     }
 
-    /// Takes a transaction apart.
+    /// Splits a transaction into markers and per-worker changes.
     ///
     /// # Errors
-    /// DDL or a statement on a table that moves, or a row that cannot be placed or carried.
+    /// A moving table has DDL or a statement-format write, or a row cannot be routed or encoded.
     pub(crate) fn route(
         &mut self,
         transaction: &Transaction,
@@ -150,7 +149,7 @@ impl Router {
         Ok(routed)
     }
 
-    /// The number in an inserted or updated row of the marks, if it is this driver's.
+    /// Returns the marker number from a `move_mark` row change, if this driver wrote it.
     fn mark(&self, change: &RowChange) -> Option<u64> {
         let bytes = |value: &Option<Value>, expected: &[u8]| match value {
             Some(Value::Bytes(bytes)) => &bytes[..] == expected,
@@ -216,7 +215,7 @@ impl Router {
         if self.places.len() >= MAPS_MAX {
             self.places.clear();
         }
-        // Keeping the map keeps its address its own.
+        // Holding the `Arc` prevents its address from being reused.
         self.places.insert(address, (Arc::clone(map), places.clone()));
         Ok(places)
     }
@@ -246,14 +245,15 @@ impl Router {
     }
 }
 
-/// The error for a row that one of the two spreads has no place for.
+/// The error for a row that has no owner under the old or the new sharding.
 fn homeless(table: &Table) -> MoveError {
-    let reason = "its other sharding has no unit for its key, so it would be lost there: delete the row or change its \
-                  key and try again, or finish the job if it has changed the sharding already";
+    let reason = "its key maps to no shard under the sharding being switched to, so the row would be \
+         lost; delete the row or change its key and retry, or finish the job if it has already \
+         cut over";
     MoveError::Row { table: table.name.clone(), reason: reason.to_owned() }
 }
 
-/// What kind of statement may matter to tables that move.
+/// The kinds of logged statement that can affect a moving table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Ddl,
@@ -261,7 +261,7 @@ enum Kind {
     Rows,
 }
 
-/// By the first words; None for what changes neither tables nor rows.
+/// Classifies a statement by its first words; `None` if it changes neither tables nor rows.
 fn kind(text: &str) -> Option<Kind> {
     let without_comments = strip_comments(text);
     let mut words = without_comments.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
@@ -294,7 +294,7 @@ fn strip_comments(text: &str) -> String {
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("/*") {
         out.push_str(before);
-        // What a server executes of a comment counts.
+        // Keep the contents of executable comments.
         if let Some(body) = after.strip_prefix('!') {
             rest = body.trim_start_matches(|c: char| c.is_ascii_digit());
             continue;
@@ -305,7 +305,7 @@ fn strip_comments(text: &str) -> String {
     out
 }
 
-/// Whether a text has a name as a word of its own.
+/// Whether `text` contains `name` as a whole word, ignoring case.
 fn names(text: &str, name: &str) -> bool {
     let (text, name) = (text.to_lowercase(), name.to_lowercase());
     let is_word = |c: char| c.is_alphanumeric() || c == '_' || c == '$';

@@ -1,5 +1,5 @@
-//! What the tasks of a running flow share: what is under way, in the log's order, and who waits for it.
-//! One value lives from one start of a flow to its next loss; waiters and counts live longer.
+//! State shared by a running flow's tasks: the work in flight, in binlog order, and its waiters. A
+//! [`Run`] lasts from one start of the flow to its next failure; waiters and counters outlive it.
 
 use crate::{
     batch::{Op, Rows},
@@ -18,69 +18,69 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-/// Waiters for marks at once.
+/// Maximum number of concurrent marker waiters.
 const WAITERS_MAX: usize = 10_000;
 
-/// Rows of a chunk for the lanes.
+/// The rows of a chunk, ready for the apply workers.
 #[derive(Debug)]
 pub(crate) struct ChunkRows {
-    /// The table's number.
+    /// Index of the table within the move.
     pub(crate) table: usize,
-    /// Statements' worth of rows by lane.
+    /// The rows, grouped by apply worker and then by statement.
     pub(crate) lanes: Vec<Vec<Rows>>,
-    /// Rows in all.
+    /// Total number of rows.
     pub(crate) rows: u64,
     /// Bytes of their statements.
     pub(crate) bytes: u64,
-    /// The piece's number if this is the last of it.
+    /// The key range's number, if this is its last chunk.
     pub(crate) piece: Option<u64>,
-    /// A place among the chunks under way.
+    /// Counts this chunk against the limit on chunks in flight.
     pub(crate) permit: Arc<OwnedSemaphorePermit>,
 }
 
-/// Work for a lane, in the log's order.
+/// Work for an apply worker, in binlog order.
 #[derive(Debug)]
 pub(crate) enum Work {
     /// Changes of one transaction.
     Changes {
-        /// Its number in the tracker.
+        /// Sequence number in the tracker.
         number: u64,
-        /// The position after it.
+        /// The binlog position after the transaction.
         position: Position,
-        /// The changes.
+        /// This worker's row changes.
         ops: Vec<Op>,
     },
     /// Rows of one chunk.
     Rows {
-        /// Its number in the tracker.
+        /// Sequence number in the tracker.
         number: u64,
-        /// The table's number.
+        /// Index of the table within the move.
         table: usize,
-        /// The rows.
+        /// This worker's rows, grouped by statement.
         rows: Vec<Rows>,
-        /// Given back when they are written.
+        /// Released once the rows are written.
         permit: Arc<OwnedSemaphorePermit>,
     },
 }
 
-/// Who waits for a mark to be applied.
+/// A waiter for a marker to be applied.
 #[derive(Debug)]
 enum Waiter {
     Drain(oneshot::Sender<Position>),
     Heartbeat(Instant),
 }
 
-/// Marks that are on their way through the sender's log.
+/// Markers that were written to the sender's binlog and are not applied yet.
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     last: AtomicU64,
     waiting: Mutex<HashMap<u64, Waiter>>,
-    /// The last heartbeat's way, in microseconds plus one; 0 before the first.
+    /// Latency of the last heartbeat in microseconds, plus 1; 0 before the first.
     latency_us: AtomicU64,
 }
 
 impl Marks {
-    /// A number that no mark had before.
+    /// Returns a new, strictly increasing marker number.
     pub(crate) fn next(&self) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
@@ -90,7 +90,7 @@ impl Marks {
         }
     }
 
-    /// Told when everything before the mark is on the receiver.
+    /// Returns a receiver that completes once everything before the marker is applied.
     pub(crate) fn wait(&self, mark: u64) -> oneshot::Receiver<Position> {
         let (sender, receiver) = oneshot::channel();
         let mut waiting = self.waiting.lock();
@@ -100,7 +100,7 @@ impl Marks {
         receiver
     }
 
-    /// Its way is measured.
+    /// Registers a heartbeat marker, whose latency is measured.
     pub(crate) fn heartbeat(&self, mark: u64) {
         let mut waiting = self.waiting.lock();
         if waiting.len() < WAITERS_MAX {
@@ -119,8 +119,8 @@ impl Marks {
         }
     }
 
-    /// How old the newest change is that is not applied: that of the oldest heartbeat that is
-    /// still under way, or of the last that arrived.
+    /// Returns the lag in milliseconds: the age of the oldest pending heartbeat or the latency of
+    /// the last completed one, whichever is greater.
     pub(crate) fn lag_ms(&self) -> Option<u64> {
         let sent = |waiter: &Waiter| match waiter {
             Waiter::Heartbeat(sent) => Some(*sent),
@@ -132,33 +132,33 @@ impl Marks {
         Some(last.max(open) / 1_000)
     }
 
-    /// Heartbeats of a lost run never arrive.
+    /// Discards the pending heartbeats of a failed run, which will never arrive.
     pub(crate) fn forget_heartbeats(&self) {
         self.waiting.lock().retain(|_, waiter| matches!(waiter, Waiter::Drain(_)));
     }
 }
 
-/// How far a table's copy is.
+/// The copy progress of one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Copied {
-    /// Copied up to this key.
+    /// The primary key up to which rows are copied, inclusive.
     pub(crate) key: Vec<String>,
-    /// Whether that is all of it.
+    /// Whether the whole table is copied.
     pub(crate) done: bool,
-    /// Rows so far.
+    /// Rows copied so far.
     pub(crate) rows: u64,
-    /// Bytes so far.
+    /// Bytes copied so far.
     pub(crate) bytes: u64,
 }
 
-/// The pieces of one table that are under way.
+/// The key ranges of one table that are in flight.
 #[derive(Debug, Default)]
 struct Pieces {
     tracker: Tracker<Option<Vec<String>>>,
     copied: Copied,
 }
 
-/// What is known once everything before it is written.
+/// Progress that takes effect once all earlier work is written.
 #[derive(Debug)]
 struct Point {
     position: Position,
@@ -179,11 +179,11 @@ struct Inner {
     tracker: Tracker<Point>,
     chunks: HashMap<u64, oneshot::Receiver<ChunkRows>>,
     tables: Vec<Pieces>,
-    /// Read and without changes for any lane, while nothing is open.
+    /// The binlog position up to which all work is applied.
     applied: Position,
 }
 
-/// See the module's text.
+/// Tracks the work in flight between one start of a flow and its next failure.
 #[derive(Debug)]
 pub(crate) struct Run {
     inner: Mutex<Inner>,
@@ -204,46 +204,46 @@ impl Run {
         Self { inner: Mutex::new(inner), marks, meter }
     }
 
-    /// Everything before it is on the receiver.
+    /// Returns the position up to which the binlog is applied on the receiver.
     pub(crate) fn applied(&self) -> Position {
         self.inner.lock().applied.clone()
     }
 
-    /// How far the copies are, by table.
+    /// Returns the copy progress of each table.
     pub(crate) fn copied(&self) -> Vec<Copied> {
         self.inner.lock().tables.iter().map(|table| table.copied.clone()).collect()
     }
 
-    /// A piece of a table is cut: its number. `last`: the key that it ends with; None at the end.
+    /// Registers a key range that ends at `last` (`None`: end of table) and returns its number.
     pub(crate) fn begin_piece(&self, table: usize, last: Option<Vec<String>>) -> u64 {
         self.inner.lock().tables[table].tracker.begin(1, last)
     }
 
-    /// Rows will come for a mark that is about to be written.
+    /// Registers a chunk for a marker that is about to be written.
     pub(crate) fn expect_chunk(&self, mark: u64) -> oneshot::Sender<ChunkRows> {
         let (sender, receiver) = oneshot::channel();
         self.inner.lock().chunks.insert(mark, receiver);
         sender
     }
 
-    /// The rows that belong at a mark, if it is a chunk's.
+    /// Takes the chunk registered for a marker, if any.
     pub(crate) fn chunk_at(&self, mark: u64) -> Option<oneshot::Receiver<ChunkRows>> {
         self.inner.lock().chunks.remove(&mark)
     }
 
-    /// A transaction of so many lanes was read.
+    /// Registers a transaction whose changes go to `lanes` apply workers.
     pub(crate) fn begin_changes(&self, position: &Position, lanes: usize) -> u64 {
         let point = Point { position: position.clone(), mark: None, chunk: None };
         self.begin(lanes, point)
     }
 
-    /// A mark without rows was read.
+    /// Registers a marker that has no chunk.
     pub(crate) fn begin_mark(&self, position: &Position, mark: u64) {
         let point = Point { position: position.clone(), mark: Some(mark), chunk: None };
         self.begin(0, point);
     }
 
-    /// The rows of a chunk go to so many lanes.
+    /// Registers a chunk, with one part per apply worker that receives rows.
     pub(crate) fn begin_chunk(&self, position: &Position, chunk: &ChunkRows) -> u64 {
         let lanes = chunk.lanes.iter().filter(|rows| !rows.is_empty()).count();
         let (table, piece, rows, bytes) = (chunk.table, chunk.piece, chunk.rows, chunk.bytes);
@@ -258,7 +258,7 @@ impl Run {
         number
     }
 
-    /// Nothing that matters came up to here.
+    /// Advances the position past events that need no work.
     pub(crate) fn read_up_to(&self, position: &Position) {
         let mut inner = self.inner.lock();
         if inner.tracker.open() == 0 {
@@ -271,7 +271,7 @@ impl Run {
         }
     }
 
-    /// A lane has written its part.
+    /// Records that an apply worker has written its part of `number`.
     pub(crate) fn part_done(&self, number: u64) {
         let mut inner = self.inner.lock();
         inner.tracker.part_done(number);

@@ -1,5 +1,5 @@
-//! A connection to one of a move's servers: statements, several in one packet, and rows as they come.
-//! It has no opinion; sessions that write rows run [`WRITING`] first.
+//! A connection to one of a move's servers, with multi-statement packets and streamed rows. The
+//! caller chooses the session settings; sessions that write rows use [`WRITING`].
 
 use crate::error::{MoveError, Side};
 use shardline_binlog::Family;
@@ -8,22 +8,22 @@ use shardline_mysql::{
     connection::{Answer, Connection, Next},
 };
 
-const SETTINGS: &str = "settings of a session";
+const SETTINGS: &str = "configuring the session";
 
-/// Settings of a session that writes rows: they are not strict, since what is in a table may be what
-/// today's modes would not let in; whether each value arrived is for the checksums to say.
+/// Settings for sessions that write rows. The SQL mode is not strict, because existing rows may
+/// violate the current modes; checksums verify that every value arrived intact.
 pub(crate) const WRITING: &str = "SET NAMES utf8mb4; \
     SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00', \
     sql_safe_updates = 0, foreign_key_checks = 0, unique_checks = 1, autocommit = 1, \
     innodb_lock_wait_timeout = 20; \
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
-/// Settings of a session that reads rows as they are: texts come in their own character sets.
+/// Settings for sessions that read rows unconverted, in each column's own character set.
 pub(crate) const READING: &str = "SET NAMES utf8mb4; \
     SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00', \
     character_set_results = binary, net_write_timeout = 600; \
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
-/// A logged-in connection. Dropping it inside an answer closes it, and the server rolls back.
+/// An authenticated connection. Dropping it closes it, and the server rolls back.
 #[derive(Debug)]
 pub(crate) struct Session {
     side: Side,
@@ -31,7 +31,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Connects and runs the settings.
+    /// Connects and applies `settings`.
     pub(crate) async fn open(
         side: Side,
         endpoint: &Endpoint,
@@ -47,10 +47,10 @@ impl Session {
         Ok(session)
     }
 
-    /// A primary that was replaced is read-only, which the account may be free to ignore.
+    /// Fails on a read-only server, such as a demoted primary: the account may bypass `read_only`.
     async fn begin_writing(&mut self) -> Result<(), MoveError> {
         if self.family() == Family::Mariadb {
-            // A row that is there may break a check that was added later.
+            // An existing row may violate a CHECK constraint that was added later.
             self.one(SETTINGS, "SET SESSION check_constraint_checks = 0").await?;
         }
         let read_only = self.one(SETTINGS, "SELECT @@global.read_only").await?.text(0);

@@ -1,4 +1,4 @@
-//! Reads a server's binlog from a position on, and asks a server about its log.
+//! Streams a server's binlog from a given position, and queries its binlog status.
 
 use crate::{
     error::{MoveError, Side},
@@ -16,14 +16,14 @@ use shardline_mysql::{
     account::Endpoint, connection::text, stream::BinlogStream, version::status_statement,
 };
 
-/// What one transaction may bring of the tables that move.
+/// Limits on one transaction's changes to the moving tables.
 const LIMITS: Limits = Limits { rows_max: 5_000_000, bytes_max: 1 << 30 };
-/// A file that follows a position, for the count of bytes that are left.
+/// Maximum number of binlog files considered when computing the lag in bytes.
 const FILES_MAX: usize = 100_000;
 
-/// What a server calls itself: a flow's positions mean something on this one only.
+/// Returns a server's identity. A flow's binlog positions are valid only on that server.
 pub(crate) async fn server_name(session: &mut Session, side: Side) -> Result<String, MoveError> {
-    const WHAT: &str = "its own name";
+    const WHAT: &str = "reading the server's identity";
     let sql = match session.family() {
         Family::Mysql => "SELECT @@server_uuid",
         Family::Mariadb => "SELECT CONCAT(@@hostname, ':', @@port, ':', @@server_id)",
@@ -32,16 +32,16 @@ pub(crate) async fn server_name(session: &mut Session, side: Side) -> Result<Str
     name.ok_or(MoveError::Answer { side, what: WHAT })
 }
 
-/// Where a server's log ends now.
+/// Returns the current end of a server's binlog.
 pub(crate) async fn end_of_log(session: &mut Session, side: Side) -> Result<Position, MoveError> {
-    const WHAT: &str = "the end of its binlog";
+    const WHAT: &str = "reading the binlog position";
     let answer = session.one(WHAT, status_statement(session.version())).await?;
     let position =
         || Some(Position { file: answer.text(0)?, offset: answer.text(1)?.parse().ok()? });
     position().ok_or(MoveError::Answer { side, what: WHAT })
 }
 
-/// Bytes of a log between two positions.
+/// Returns the number of binlog bytes between two positions.
 pub(crate) async fn bytes_between(
     session: &mut Session,
     from: &Position,
@@ -50,7 +50,7 @@ pub(crate) async fn bytes_between(
     if from.file == to.file {
         return Ok(to.offset.saturating_sub(from.offset));
     }
-    let files = session.one("the files of its binlog", "SHOW BINARY LOGS").await?.rows;
+    let files = session.one("listing binlog files", "SHOW BINARY LOGS").await?.rows;
     let mut bytes = to.offset;
     for row in files.iter().take(FILES_MAX) {
         let file = text(row, 0).unwrap_or_default();
@@ -65,7 +65,7 @@ pub(crate) async fn bytes_between(
     Ok(bytes)
 }
 
-/// A stream of transactions.
+/// A stream of binlog transactions.
 pub(crate) struct Stream {
     side: Side,
     events: BinlogStream,
@@ -75,16 +75,16 @@ pub(crate) struct Stream {
     position: Position,
 }
 
-/// What comes out of a stream.
+/// An item of a binlog stream.
 pub(crate) enum Arrival {
     /// A transaction, and the position after it.
     Transaction(Transaction, Position),
-    /// Nothing more up to here.
+    /// The stream advanced to this position without a transaction.
     Position(Position),
 }
 
 impl Stream {
-    /// Asks for everything from a position on.
+    /// Starts streaming at `from`, after checking that the server's identity is `expected`.
     pub(crate) async fn open(
         side: Side,
         endpoint: &Endpoint,
@@ -107,7 +107,7 @@ impl Stream {
         })
     }
 
-    /// What comes next. Rows of tables that are not wanted are left out.
+    /// Reads the next item, omitting rows of tables that `wanted` rejects.
     pub(crate) async fn next(
         &mut self,
         wanted: &(dyn Fn(&TableMap) -> bool + Sync),
@@ -140,7 +140,7 @@ impl Stream {
                     return Ok(Arrival::Position(self.position.clone()));
                 }
                 Progress::None => {
-                    // Only between transactions is the log silent.
+                    // Heartbeats arrive only between transactions.
                     if let Some(position) = heartbeat.filter(|at| *at > self.position) {
                         return Ok(Arrival::Position(position));
                     }

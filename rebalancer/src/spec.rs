@@ -1,5 +1,5 @@
-//! What a move is: which rows of which tables go from which server to which. Plain data that the
-//! caller fills from the catalog; it must say the same after a restart.
+//! The specification of a move: its rows, tables, source and target. The caller builds this plain
+//! data from the catalog, and it must be identical after a restart.
 
 use crate::state::Direction;
 use shardline_model::{
@@ -9,19 +9,19 @@ use shardline_model::{
 };
 use shardline_mysql::account::Endpoint;
 
-/// The longest name of a move or an owner, in bytes.
+/// Maximum length of a move id or owner name, in bytes.
 pub const NAME_MAX: usize = 64;
-/// Tables that one move may have.
+/// Maximum number of tables in a move.
 pub const TABLES_MAX: usize = 1_000;
 
-/// A table of the group.
+/// A table whose rows move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSpec {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub table: String,
-    /// Its shard-key columns, in order.
+    /// The shard key columns, in order.
     pub key_columns: Vec<String>,
 }
 
@@ -32,12 +32,12 @@ impl TableSpec {
     }
 }
 
-/// Which rows go.
+/// The rows that a move transfers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Rows {
-    /// Those of units of one placement.
+    /// The rows in some units of one placement.
     Units(Units),
-    /// Those that have another owner when a table is spread anew; the shard key is both keys then.
+    /// The rows whose owner changes in a reshard. The key is the old and new shard key combined.
     Crossing(Crossing),
 }
 
@@ -47,29 +47,29 @@ impl From<Units> for Rows {
     }
 }
 
-/// One move.
+/// The specification of one move.
 #[derive(Clone, Debug)]
 pub struct MoveSpec {
-    /// The name of the move, of at most [`NAME_MAX`] bytes; never used twice.
+    /// The move's id, at most [`NAME_MAX`] bytes; never reused.
     pub id: String,
-    /// Who drives it now, of at most [`NAME_MAX`] bytes: each driver has one of its own. What an
-    /// earlier owner still does after this one has begun is refused by the servers.
+    /// The current driver's unique name, at most [`NAME_MAX`] bytes. Once this owner has started,
+    /// the servers reject the writes of any earlier one.
     pub owner: String,
     /// The tables of the colocation group.
     pub tables: Vec<TableSpec>,
     /// The types of the shard key.
     pub key_types: Vec<KeyType>,
-    /// What goes.
+    /// The rows to move.
     pub units: Rows,
-    /// The server that has the units.
+    /// The server that currently owns the rows.
     pub source: Endpoint,
-    /// The server that gets them.
+    /// The server that receives the rows.
     pub target: Endpoint,
 }
 
 impl MoveSpec {
-    /// Whether rows have to be carried in a direction. They are there already where each shard of
-    /// the receiving spread has each row: whoever writes, writes all copies.
+    /// Whether rows must be transferred in `direction`. They need not be if the sending side is a
+    /// broadcast table: every write already goes to all of its copies.
     pub fn carries(&self, direction: Direction) -> bool {
         match (&self.units, direction) {
             (Rows::Units(_), _) => true,

@@ -1,15 +1,15 @@
-//! The tables of `_shardline` that a move keeps its state in, as statements. Those of a flow are on the
-//! server that receives its rows, so that one transaction has both; the marks are on the one that sends.
+//! SQL for the `_shardline` tables that hold a move's state. A flow's state is on its receiver, so
+//! that one transaction writes both rows and state. Markers are on the sender.
 //!
-//! Whoever drives a flow has its owner's name in these rows; every write asks for the name and changes
-//! nothing when another driver has put in its own.
+//! These rows contain the name of the owning driver. Every write checks that name, and changes
+//! nothing once another driver has claimed the flow.
 
 use shardline_binlog::{literal, position::Position};
 
-/// The version of these tables.
+/// Schema version of the state tables.
 pub(crate) const VERSION: u32 = 1;
 
-/// What makes them; may run any number of times.
+/// Idempotent statements that create the state tables.
 pub(crate) const SETUP: [&str; 8] = [
     "CREATE DATABASE IF NOT EXISTS _shardline",
     "CREATE TABLE IF NOT EXISTS _shardline.move_schema_version (\
@@ -58,15 +58,15 @@ pub(crate) const SETUP: [&str; 8] = [
     "INSERT IGNORE INTO _shardline.move_schema_version VALUES (1)",
 ];
 
-/// Every version that the tables ever had here, in order.
+/// Selects the latest schema version installed on a server.
 pub(crate) const VERSIONS: &str = "SELECT MAX(version) FROM _shardline.move_schema_version";
 
-/// Which way rows go.
+/// The direction in which rows are replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
     /// From the source to the target.
     Forward,
-    /// Back, after the switch.
+    /// From the target back to the source, after the cutover.
     Reverse,
 }
 
@@ -79,14 +79,14 @@ impl Direction {
     }
 }
 
-/// One flow of one move and its driver.
+/// Identifies one flow of a move and its driver, and builds the SQL for its state.
 #[derive(Clone, Debug)]
 pub(crate) struct Names {
-    /// The move.
+    /// The move id.
     pub(crate) id: String,
-    /// The driver.
+    /// The driver's name.
     pub(crate) owner: String,
-    /// The flow.
+    /// The flow's direction.
     pub(crate) direction: Direction,
 }
 
@@ -103,7 +103,7 @@ impl Names {
         format!("owner = {}", quoted(&self.owner))
     }
 
-    /// Says that the rows that follow in the log are newer than this.
+    /// Writes a marker: row events that follow it in the binlog are newer.
     pub(crate) fn mark(&self, place: u32, mark: u64) -> String {
         format!(
             "REPLACE INTO _shardline.move_mark (move_id, place, owner, mark) \
@@ -113,7 +113,7 @@ impl Names {
         )
     }
 
-    /// The mark of a place.
+    /// Selects the latest marker written for `place`.
     pub(crate) fn read_mark(&self, place: u32) -> String {
         format!(
             "SELECT mark FROM _shardline.move_mark WHERE move_id = {} AND place = {place}",
@@ -121,7 +121,7 @@ impl Names {
         )
     }
 
-    /// The flow's row: since, switched, lanes, sender, log_file, log_offset, back_server, back_file, back_offset.
+    /// Selects the flow's row.
     pub(crate) fn read_flow(&self) -> String {
         format!(
             "SELECT since, switched, lanes, sender, log_file, log_offset, back_server, back_file, back_offset \
@@ -130,7 +130,7 @@ impl Names {
         )
     }
 
-    /// The lanes' rows: lane, file, offset.
+    /// Selects each apply worker's binlog position.
     pub(crate) fn read_lanes(&self) -> String {
         let flow = self.flow();
         format!(
@@ -138,7 +138,7 @@ impl Names {
         )
     }
 
-    /// The tables' rows: number, done, rows, bytes, key.
+    /// Selects each table's copy progress.
     pub(crate) fn read_tables(&self) -> String {
         format!(
             "SELECT number, done, copied_rows, copied_bytes, key_after FROM _shardline.move_table \
@@ -147,7 +147,7 @@ impl Names {
         )
     }
 
-    /// A flow that begins at a position of its sender's log, whatever was there of it.
+    /// Creates a flow that starts at binlog position `at`, replacing any existing state.
     pub(crate) fn begin(
         &self,
         since: u64,
@@ -176,7 +176,7 @@ impl Names {
         all
     }
 
-    /// Tables that have to be copied.
+    /// Creates the copy progress rows for `tables` tables.
     pub(crate) fn begin_tables(&self, tables: usize) -> String {
         let (id, owner) = (quoted(&self.id), quoted(&self.owner));
         let rows: Vec<String> =
@@ -184,7 +184,7 @@ impl Names {
         format!("INSERT IGNORE INTO _shardline.move_table VALUES {}", rows.join(", "))
     }
 
-    /// Makes this driver the owner of everything that is there of the flow.
+    /// Makes this driver the owner of all existing rows of the flow.
     pub(crate) fn claim(&self) -> Vec<String> {
         let (flow, owner, id) = (self.flow(), self.owned(), quoted(&self.id));
         vec![
@@ -194,7 +194,7 @@ impl Names {
         ]
     }
 
-    /// Everything before this position is on the receiver.
+    /// Saves the position up to which the binlog is applied on the receiver.
     pub(crate) fn save_position(&self, at: &Position) -> String {
         format!(
             "UPDATE _shardline.move_flow SET log_file = {}, log_offset = {} WHERE {} AND {}",
@@ -205,7 +205,7 @@ impl Names {
         )
     }
 
-    /// A lane has written everything of its own up to here.
+    /// Saves the position up to which an apply worker has applied its changes.
     pub(crate) fn save_lane(&self, lane: usize, at: &Position) -> String {
         format!(
             "UPDATE _shardline.move_lane SET log_file = {}, log_offset = {} WHERE {} AND lane = {lane} AND {}",
@@ -216,7 +216,7 @@ impl Names {
         )
     }
 
-    /// A table is copied up to a key, inclusive.
+    /// Saves the key up to which a table is copied, inclusive.
     pub(crate) fn save_table(
         &self,
         number: usize,
@@ -235,7 +235,7 @@ impl Names {
         )
     }
 
-    /// The flow has ended: the units are switched under this epoch, and the flow back begins there.
+    /// Records the cutover at `epoch` that ends the flow, and where the opposite flow starts.
     pub(crate) fn save_switch(&self, epoch: u64, server: &str, back: &Position) -> String {
         format!(
             "UPDATE _shardline.move_flow SET switched = {epoch}, back_server = {}, back_file = {}, \
@@ -248,7 +248,7 @@ impl Names {
         )
     }
 
-    /// The flow goes on where it was: the catalog has not heard of the switch.
+    /// Clears a cutover record that never reached the catalog, so that the flow can resume.
     pub(crate) fn unsave_switch(&self) -> String {
         format!(
             "UPDATE _shardline.move_flow SET switched = NULL, owner = {} WHERE {}",
@@ -257,7 +257,7 @@ impl Names {
         )
     }
 
-    /// The row that makes transactions of a purge known as this move's own.
+    /// Creates or claims the row that tags purge transactions as the move's own.
     pub(crate) fn begin_purge(&self) -> String {
         format!(
             "INSERT INTO _shardline.move_purge (move_id, owner, step) VALUES ({}, {owner}, 0) \
@@ -267,7 +267,7 @@ impl Names {
         )
     }
 
-    /// A step of a purge.
+    /// Tags a purge transaction; matches no row if another driver has taken over.
     pub(crate) fn step_purge(&self) -> String {
         format!(
             "UPDATE _shardline.move_purge SET step = step + 1 WHERE move_id = {} AND {}",
@@ -276,7 +276,7 @@ impl Names {
         )
     }
 
-    /// Takes everything of the move away from a server.
+    /// Deletes all state of the move from a server.
     pub(crate) fn forget(&self) -> Vec<String> {
         ["move_mark", "move_flow", "move_lane", "move_table", "move_purge"]
             .map(|table| {
@@ -286,7 +286,7 @@ impl Names {
     }
 }
 
-/// A key as [`Names::save_table`] has written it.
+/// Parses a key saved by [`Names::save_table`].
 pub(crate) fn key_of(text: &str) -> Vec<String> {
     text.split('\n').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }

@@ -1,4 +1,4 @@
-//! A table that moves: its definition as the servers give it, and the texts that follow from it.
+//! A table being moved: its definition as read from a server, and the SQL derived from it.
 
 use crate::{
     batch::Tuple,
@@ -18,49 +18,48 @@ use shardline_binlog::{
 use shardline_model::{hash, key::Key};
 use shardline_mysql::connection::{Row as TextRow, text};
 
-/// How rows are spread over the lanes that write them. Rows of one lane are written in the order of the
-/// log; so two rows that can ever have a unique value in common, one after the other, share a lane.
+/// How rows are partitioned among apply workers. Each worker writes in binlog order, so two rows
+/// that may hold the same unique value at different times must go to the same worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Spread {
-    /// By primary key: it is the only unique key, and equal only when its bytes are.
+    /// By primary key: it is the only unique key, and is compared byte for byte.
     PrimaryKey,
     /// By shard key: every unique key contains it.
     ShardKey,
-    /// Not at all.
+    /// All rows go to a single worker.
     OneLane,
 }
 
-/// A table, known from one of the servers.
+/// A table of a move, as defined on one of its servers.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// Its place among the tables of the move.
+    /// Index of the table within the move.
     pub(crate) number: usize,
-    /// The definition.
     pub(crate) definition: TableDefinition,
     /// `database.table`.
     pub(crate) name: String,
-    /// The same in backticks.
+    /// The qualified name, quoted with backticks.
     pub(crate) sql_name: String,
-    /// Places of the primary key's columns in the definition.
+    /// Indexes of the primary key columns in the definition.
     pub(crate) primary: Vec<usize>,
-    /// Places of the shard key's columns.
+    /// Indexes of the shard key columns.
     pub(crate) shard_key: Vec<usize>,
-    /// Places of the columns that are written.
+    /// Indexes of the columns to write, which are those that are not generated.
     written: Vec<usize>,
-    /// Every unique key by its columns, the primary key first; a column that is none is empty.
+    /// The columns of each unique key, primary key first; an expression has an empty name.
     pub(crate) unique_keys: Vec<Vec<String>>,
-    /// How its rows are spread.
+    /// How rows are partitioned among apply workers.
     pub(crate) spread: Spread,
-    /// Whether some unique key lacks the shard key: then a row of other units can be in the way.
+    /// Whether a unique key lacks the shard key, so that rows outside the move can conflict.
     pub(crate) guarded: bool,
-    /// Places of the columns that alone are a unique key and no shard key.
+    /// Indexes of the columns that form a single-column unique key without the shard key.
     guards: Vec<usize>,
-    /// True for exactly the rows that move.
+    /// An SQL condition that matches exactly the moving rows.
     pub(crate) inside: String,
 }
 
 impl Table {
-    /// Reads the definition.
+    /// Reads a table's definition from a server.
     pub(crate) async fn read(
         session: &mut Session,
         side: Side,
@@ -68,7 +67,7 @@ impl Table {
         spec: &TableSpec,
         units: &Membership,
     ) -> Result<Self, MoveError> {
-        const WHAT: &str = "the definition of a table";
+        const WHAT: &str = "reading a table definition";
         let mut answers: [Vec<definition::TextRow>; 5] = Default::default();
         for (answer, query) in
             answers.iter_mut().zip(definition::queries(&spec.database, &spec.table))
@@ -136,26 +135,25 @@ impl Table {
         &self.definition.columns[place]
     }
 
-    /// The primary key's columns in backticks, with commas.
+    /// Returns the quoted names of the primary key columns.
     pub(crate) fn primary_names(&self) -> Vec<String> {
         self.primary.iter().map(|place| quoted(&self.column(*place).name)).collect()
     }
 
-    /// The start of a statement that writes rows: their values follow.
+    /// Returns the REPLACE statement up to and including `VALUES`.
     pub(crate) fn replace_sql(&self) -> String {
         let names: Vec<String> =
             self.written.iter().map(|place| quoted(&self.column(*place).name)).collect();
         format!("REPLACE INTO {} ({}) VALUES ", self.sql_name, names.join(", "))
     }
 
-    /// The columns in backticks that alone are a unique key without being the shard key: a row of other
-    /// units may have the value of a row that moves.
+    /// Returns the quoted columns that need a collision check: single-column unique keys other than
+    /// the shard key, where a row outside the move may hold a moving row's value.
     pub(crate) fn guards(&self) -> Vec<String> {
         self.guards.iter().map(|place| quoted(&self.column(*place).name)).collect()
     }
 
-    /// What is selected of a row that is copied: the primary key, the shard key, the guards, the written
-    /// columns.
+    /// Returns the copy's select list: primary key, shard key, guards, then written columns.
     pub(crate) fn select_list(&self) -> String {
         let keys = self.primary.iter().chain(&self.shard_key).chain(&self.guards);
         let all = keys.chain(&self.written);
@@ -163,7 +161,7 @@ impl Table {
         all.join(", ")
     }
 
-    /// What is selected of the primary key alone.
+    /// Returns the select list for the primary key only.
     pub(crate) fn primary_list(&self) -> String {
         let all = self.primary.iter();
         let all: Vec<String> = all.map(|place| literal::selected(self.column(*place))).collect();
@@ -182,7 +180,7 @@ impl Table {
             .collect()
     }
 
-    /// Appends `(...)` of a row selected by [`Table::select_list`].
+    /// Appends the value list `(...)` for a row selected by [`Table::select_list`].
     pub(crate) fn push_tuple(
         &self,
         out: &mut Vec<u8>,
@@ -214,7 +212,7 @@ impl Table {
         values.map(|value| value.unwrap_or_else(|| "NULL".to_owned())).collect()
     }
 
-    /// The lane of a selected row.
+    /// Returns the index of the apply worker for a selected row.
     pub(crate) fn lane_of_selected(
         &self,
         row: &[Option<&[u8]>],
@@ -275,7 +273,7 @@ impl Table {
             .collect()
     }
 
-    /// A row image as this definition sees it.
+    /// Returns the values of a row image in this definition's column order.
     pub(crate) fn image(&self, places: &image::Places, row: &Row) -> Result<Vec<Value>, MoveError> {
         places.values(&self.definition, row).map_err(|error| MoveError::row(&error))
     }
@@ -295,7 +293,7 @@ impl Table {
         self.shard_key_of(stored.iter().map(|value| &**value), units, weighed)
     }
 
-    /// The lane of a row image with this shard key.
+    /// Returns the index of the apply worker for a row image with shard key `key`.
     pub(crate) fn lane_of_image(
         &self,
         values: &[Value],
@@ -326,7 +324,7 @@ impl Table {
         all.map_err(|error| MoveError::row(&error))
     }
 
-    /// A row image as a row that is written.
+    /// Converts a row image to a row to write.
     pub(crate) fn tuple_of_image(&self, values: &[Value]) -> Result<Tuple, MoveError> {
         let guard =
             |place: &usize| image::written(&self.definition, self.column(*place), &values[*place]);
@@ -367,7 +365,7 @@ impl Table {
         }
     }
 
-    /// `` `a`=1, `b`='x' `` for people.
+    /// Formats a primary key for messages, such as `a=1, b='x'`.
     pub(crate) fn key_text(&self, key: &[String]) -> String {
         let names = self.primary.iter().map(|place| &self.column(*place).name);
         let parts = names.zip(key).map(|(name, key)| format!("{name}={}", readable(key)));
@@ -375,7 +373,7 @@ impl Table {
     }
 }
 
-/// A literal of a key for people: texts as texts.
+/// Converts a hex string literal to a quoted string if it is printable.
 fn readable(literal: &str) -> String {
     let digits = literal.split_once(" x'").and_then(|(_, rest)| rest.strip_suffix('\''));
     let Some(digits) = digits.filter(|_| literal.starts_with('_')) else {
@@ -400,7 +398,8 @@ fn texts(row: &TextRow) -> definition::TextRow {
 }
 
 fn missing_column(side: Side, spec: &TableSpec) -> MoveError {
-    let reason = format!("its shard key ({}) is not there", spec.key_columns.join(", "));
+    let reason =
+        format!("a column of the shard key ({}) does not exist", spec.key_columns.join(", "));
     MoveError::Row { table: format!("{} on the {side}", spec.full_name()), reason }
 }
 

@@ -1,12 +1,12 @@
-//! Things that are begun in order, done in any order, and count only when everything before them is
-//! done too. Pure.
+//! Tracks work items that start in order and complete in any order. An item is released only when
+//! all earlier items are complete too. No I/O.
 
 use std::collections::VecDeque;
 
-/// See the module's text. `T` is what is known once a thing counts.
+/// An in-order completion queue. `T` is the value that an item yields when it is released.
 #[derive(Debug)]
 pub(crate) struct Tracker<T> {
-    /// The number of the first in `open`.
+    /// Sequence number of the first item in `open`.
     first: u64,
     open: VecDeque<Entry<T>>,
 }
@@ -24,13 +24,13 @@ impl<T> Default for Tracker<T> {
 }
 
 impl<T> Tracker<T> {
-    /// Begins one of so many parts; its number.
+    /// Adds an item with `parts` parts, and returns its sequence number.
     pub(crate) fn begin(&mut self, parts: usize, value: T) -> u64 {
         self.open.push_back(Entry { parts, value });
         self.first + self.open.len() as u64 - 1
     }
 
-    /// A part is done. Ignored for a number that is not open.
+    /// Completes one part of an item. Does nothing if `number` is not open.
     pub(crate) fn part_done(&mut self, number: u64) {
         let place = number.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
         if let Some(entry) = place.and_then(|place| self.open.get_mut(place)) {
@@ -38,7 +38,7 @@ impl<T> Tracker<T> {
         }
     }
 
-    /// The next that counts now.
+    /// Removes and returns the oldest item if it is complete.
     pub(crate) fn next_done(&mut self) -> Option<T> {
         if self.open.front().is_some_and(|entry| entry.parts == 0) {
             self.first += 1;
@@ -47,7 +47,6 @@ impl<T> Tracker<T> {
         None
     }
 
-    /// How many are open.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
     }

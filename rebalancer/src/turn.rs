@@ -1,5 +1,5 @@
-//! The last steps before units change their owner, while statements on them wait: what they need is made
-//! ready before, so that only what must be done in that time is.
+//! The steps of a cutover that run while statements are held. Connections are opened beforehand, to
+//! keep the hold as short as possible.
 
 use crate::{
     error::{MoveError, Side},
@@ -17,10 +17,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Transactions that one statement asks for.
+/// Maximum number of transaction ids per statement.
 const XIDS_MAX: usize = 1_000;
 
-/// Sessions on both sides, and the name of the server that the flow back will read.
+/// Sessions opened for a cutover, and the identity of the server that the opposite flow reads.
 #[derive(Debug)]
 pub struct Turn {
     owner: Session,
@@ -30,7 +30,7 @@ pub struct Turn {
     drained: Duration,
 }
 
-/// A shard whose word decides about transactions over several.
+/// A shard that stores the commit decisions of distributed transactions.
 #[derive(Debug)]
 struct Anchor {
     endpoint: Endpoint,
@@ -38,15 +38,15 @@ struct Anchor {
 }
 
 impl Turn {
-    /// Transactions over several shards that have committed their part on the owner and are not known to
-    /// be committed as a whole: their part may have to be undone there.
+    /// Returns the in-doubt distributed transactions on the current owner: their branch has
+    /// committed there, but the whole is not known to be committed, so it may be compensated.
     ///
     /// # Errors
-    /// A shard cannot be asked.
+    /// A shard cannot be queried.
     pub async fn undecided(&mut self) -> Result<BTreeSet<Vec<u8>>, MoveError> {
         const PREPARED: &str = "SELECT anchor, xid FROM _shardline.branch WHERE state = 1";
-        let answer = match self.owner.one("its undecided transactions", PREPARED).await {
-            // There never was one.
+        let answer = match self.owner.one("listing in-doubt transactions", PREPARED).await {
+            // This server has never had a distributed transaction.
             Err(MoveError::Refused { error, .. }) if matches!(error.code, 1049 | 1146) => {
                 return Ok(BTreeSet::new());
             }
@@ -66,10 +66,10 @@ impl Turn {
             let xids = by_anchor.remove(shard)?;
             Some(async move {
                 let committed = anchor.committed(&xids).await;
-                let reason = |error| format!("the shard {shard} cannot be asked: {error}");
+                let reason = |error| format!("cannot query anchor shard {shard}: {error}");
                 committed.map_err(|error| MoveError::Step {
                     id: shard.to_string(),
-                    step: "decide about transactions",
+                    step: "resolve in-doubt transactions",
                     reason: reason(error),
                 })
             })
@@ -80,17 +80,17 @@ impl Turn {
         Ok(open)
     }
 
-    /// How long the change stream took to bring the last changes.
+    /// Returns how long the change stream took to apply the final changes.
     pub fn drained(&self) -> Duration {
         self.drained
     }
 }
 
 impl Anchor {
-    /// Those of the transactions that are committed. That they are is written once more first: where a
-    /// replica confirms each commit, a decision that is lost with its server is not believed.
+    /// Returns the committed transactions among `xids`. It rewrites each decision first, so that
+    /// with semi-synchronous replication it never trusts a decision that a failover could lose.
     async fn committed(&mut self, xids: &[Vec<u8>]) -> Result<BTreeSet<Vec<u8>>, MoveError> {
-        const WHAT: &str = "its decisions";
+        const WHAT: &str = "reading commit decisions";
         let mut session = match self.session.take() {
             Some(session) => session,
             None => Session::open(Side::Source, &self.endpoint, WRITING).await?,
@@ -113,11 +113,11 @@ impl Anchor {
 }
 
 impl Mover {
-    /// What changing the owner needs, for the direction of the flow that runs. `anchors` are the shards
-    /// by whose word transactions are decided; those of others count as undecided.
+    /// Prepares a cutover in the direction of the running flow. `anchors` are the shards that can
+    /// be queried for commit decisions; transactions anchored elsewhere count as in doubt.
     ///
     /// # Errors
-    /// Nothing runs, or a server cannot be reached.
+    /// No flow is running, or a server is unreachable.
     pub async fn turn(
         &self,
         anchors: impl IntoIterator<Item = (ShardId, Endpoint)>,
@@ -126,36 +126,38 @@ impl Mover {
             .into_iter()
             .map(|(shard, endpoint)| (shard, Anchor { endpoint, session: None }))
             .collect();
-        let direction = self.direction().ok_or_else(|| self.step("be switched", "nothing runs"))?;
+        let direction =
+            self.direction().ok_or_else(|| self.step("cut over", "it is not running"))?;
         let from = sender(direction);
         let to = from.other();
         let (owner, mut receiver) = (self.session(from).await?, self.session(to).await?);
         let receiver_name = source::server_name(&mut receiver, to).await?;
         let drained = Duration::ZERO;
         let mut turn = Turn { owner, receiver, receiver_name, anchors, drained };
-        // Opens the sessions that will be needed.
+        // Open the anchor sessions before the hold starts.
         turn.undecided().await?;
         Ok(turn)
     }
 
-    /// The switch's record: everything of the sender is on the receiver, and in one transaction the
-    /// receiver notes this epoch and where the flow back begins. The flow has ended then. Nobody may
-    /// write the units on either server between the hold and the catalog's new epoch.
+    /// Drains and stops the flow, then atomically records on the receiver the cutover `epoch` and
+    /// the position at which the opposite flow starts. The moving rows must not be written on
+    /// either server between the hold and the catalog's new epoch.
     ///
     /// # Errors
-    /// It was not drained in time, another driver has taken over, or the receiver refuses; the flow goes
-    /// on when it is started again, unless [`Mover::switches`] says that the record is there.
+    /// The drain times out, another driver has taken over, or a statement fails. The flow resumes
+    /// when it is started again, unless [`Mover::switches`] shows that the record was written.
     pub async fn record_switch(
         &mut self,
         turn: &mut Turn,
         epoch: u64,
         limit: Duration,
     ) -> Result<(), MoveError> {
-        let direction = self.direction().ok_or_else(|| self.step("be switched", "nothing runs"))?;
+        let direction =
+            self.direction().ok_or_else(|| self.step("cut over", "it is not running"))?;
         if self.spec().carries(direction) {
-            let flow = self.flow("be switched")?;
+            let flow = self.flow("cut over")?;
             if !*flow.copied.borrow() {
-                return Err(self.step("be switched", "its copy is not done"));
+                return Err(self.step("cut over", "the copy has not finished"));
             }
             let begun = Instant::now();
             drain(flow, &mut turn.owner, limit).await?;
@@ -166,7 +168,7 @@ impl Mover {
         let back = source::end_of_log(&mut turn.receiver, to).await?;
         crate::fault::point("switch.before_record").await?;
         let sql = self.names(direction).save_switch(epoch, &turn.receiver_name, &back);
-        if turn.receiver.one("the record of a switch", &sql).await?.affected != 1 {
+        if turn.receiver.one("recording the cutover", &sql).await?.affected != 1 {
             return Err(MoveError::NotOwner { id: self.id().to_owned() });
         }
         crate::fault::point("switch.recorded").await

@@ -1,5 +1,5 @@
-//! Which rows belong to the units that move: the model's own answer, for the servers as SQL and for keys
-//! that come out of a binlog.
+//! Determines which rows belong to a move, using the catalog model's placement logic: as an SQL
+//! condition for the servers, and as a predicate on keys from the binlog.
 
 use crate::spec::{MoveSpec, Rows};
 use shardline_model::{
@@ -9,7 +9,7 @@ use shardline_model::{
     reshard::RowOwner,
 };
 
-/// The rows of one move with their key's types.
+/// The set of rows in one move, with the shard key's types.
 #[derive(Clone, Debug)]
 pub(crate) struct Membership {
     rows: Rows,
@@ -26,12 +26,11 @@ impl Membership {
         Self { rows: spec.units.clone(), types: spec.key_types.clone() }
     }
 
-    /// The key columns' types.
     pub(crate) fn types(&self) -> &[KeyType] {
         &self.types
     }
 
-    /// Whether some key column's weights come from the servers.
+    /// Whether any key column needs collation weights from a server.
     pub(crate) fn has_server_collation(&self) -> bool {
         self.types.iter().any(|key_type| key_type.server_collation().is_some())
     }
@@ -44,7 +43,7 @@ impl Membership {
         }
     }
 
-    /// Whether a row with this key would have no owner afterwards, or none if it went back.
+    /// Whether a row with this key would have no owner after the cutover or after a rollback.
     pub(crate) fn is_homeless(&self, key: &Key) -> bool {
         match &self.rows {
             Rows::Units(_) => false,
@@ -56,12 +55,12 @@ impl Membership {
     pub(crate) fn sql(&self, columns: &[&str]) -> String {
         match &self.rows {
             Rows::Units(units) => predicate::units_sql(units, &self.types, columns),
-            // It names its columns itself.
+            // A reshard supplies its own column names.
             Rows::Crossing(crossing) => crossing.sql(),
         }
     }
 
-    /// Whether the server must compute something for each row to tell, so that no index helps.
+    /// Whether the condition hashes each row's key, so that no index can be used.
     pub(crate) fn is_computed(&self) -> bool {
         let hashed = |owner: &RowOwner| {
             matches!(owner, RowOwner::ByKey { placement: Placement::Hash(_), .. })
@@ -72,12 +71,12 @@ impl Membership {
         }
     }
 
-    /// Whether rows go that stay with others of the same table: these have no other way then.
+    /// Whether this is a reshard, which moves rows without the rows of colocated tables.
     pub(crate) fn is_crossing(&self) -> bool {
         matches!(self.rows, Rows::Crossing(_))
     }
 
-    /// The part of the rows that move, when slots tell: what a chunk of so many rows will bring.
+    /// Estimates from slot counts the fraction of scanned rows that move; 1 if not hash-sharded.
     pub(crate) fn share(&self) -> f64 {
         let of_slots = |slots: usize| slots as f64 / f64::from(SLOTS);
         match &self.rows {
@@ -87,7 +86,7 @@ impl Membership {
             Rows::Units(Units::Interval { .. } | Units::Values(_) | Units::OtherValues { .. }) => {
                 1.0
             }
-            // The sender has its own part of the rows; how much of that goes is the receiver's part.
+            // Of the sender's rows, the receiver gets its share of the new slots.
             Rows::Crossing(crossing) => match &crossing.to {
                 RowOwner::ByKey { placement: Placement::Hash(map), .. } => {
                     let owners = map.owners();

@@ -1,6 +1,6 @@
-//! Are the rows of both servers the same, to the byte? Asked piece by piece while the stream runs: a piece
-//! whose checksums differ is looked at row by row, and a row that differs is looked at again after the
-//! stream has brought everything that was there when it was read.
+//! Verifies that both servers have byte-identical rows, chunk by chunk, while the change stream
+//! runs. A chunk whose checksums differ is compared row by row. A differing row is rechecked after
+//! the stream has applied everything that was committed when the row was read.
 
 use crate::{
     chunk::{self, Range},
@@ -18,34 +18,34 @@ use shardline_binlog::{
 use shardline_mysql::connection::text;
 use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
-/// Rows that one checksum is about.
+/// Rows scanned per checksum.
 const ROWS: u64 = 5_000;
-/// How often a row that differs is looked at again.
+/// Maximum number of rechecks of a differing row.
 const ATTEMPTS: u32 = 8;
-/// Keys that are looked at at once.
+/// Maximum number of keys per recheck query.
 const KEYS_MAX: usize = 200;
-/// Differing rows that are named.
+/// Maximum number of differing rows reported.
 pub const DIFFERENCES_MAX: usize = 100;
 
-/// A row that is not the same.
+/// A row that differs between the two servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// `database.table`.
     pub table: String,
-    /// Its primary key, for people.
+    /// The row's primary key, formatted for messages.
     pub key: String,
-    /// What is wrong.
+    /// How the row differs.
     pub kind: DifferenceKind,
 }
 
 /// How a row differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DifferenceKind {
-    /// It is only on the sender.
+    /// The row exists only on the sender.
     Missing,
-    /// It is only on the receiver.
+    /// The row exists only on the receiver.
     Extra,
-    /// Its values are not the same.
+    /// The column values differ.
     Changed,
 }
 
@@ -53,33 +53,32 @@ impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Difference { table, key, kind } = self;
         let how = match kind {
-            DifferenceKind::Missing => "is missing on the other side",
-            DifferenceKind::Extra => "is only on the other side",
-            DifferenceKind::Changed => "has other values",
+            DifferenceKind::Missing => "is missing on the receiving server",
+            DifferenceKind::Extra => "exists only on the receiving server",
+            DifferenceKind::Changed => "has different values",
         };
         write!(f, "row {key} of {table}, which {how}")
     }
 }
 
-/// What a comparison has found.
+/// The result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// Rows that were compared.
+    /// Number of rows compared.
     pub rows: u64,
-    /// Pieces that were compared.
+    /// Number of chunks compared.
     pub pieces: u64,
-    /// Pieces that differed at first, while changes were under way.
+    /// Number of chunks whose checksums differed at first, for example due to pending changes.
     pub rechecked: u64,
     /// Rows that differ, at most [`DIFFERENCES_MAX`].
     pub differences: Vec<Difference>,
-    /// Rows that changed at every look: nothing is known of them.
+    /// Number of rows that changed during every recheck, and so could not be verified.
     pub undecided: u64,
 }
 
-/// Rows by primary key.
 type Hashes = BTreeMap<Vec<String>, Option<String>>;
 
-/// Compares everything. `drained` waits until what the sender has now is on the receiver.
+/// Compares all moving rows. `drained` waits until the receiver has caught up with the sender.
 pub(crate) async fn verify<F>(
     spec: &MoveSpec,
     from: Side,
@@ -98,7 +97,7 @@ where
         let mut after = Vec::new();
         loop {
             let sql = chunk::bound(&pair.table, &after, ROWS, false);
-            let answer = pair.sender.one("the end of a piece", &sql).await?;
+            let answer = pair.sender.one("finding a chunk boundary", &sql).await?;
             let until = match answer.rows.first() {
                 Some(row) => {
                     let row: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
@@ -135,8 +134,8 @@ impl Pair<'_> {
     {
         let sql = checksum(&self.table, range);
         let (ours, theirs) = tokio::join!(
-            self.sender.one("a checksum", &sql),
-            self.receiver.one("a checksum", &sql)
+            self.sender.one("computing a checksum", &sql),
+            self.receiver.one("computing a checksum", &sql)
         );
         let (ours, theirs) = (ours?, theirs?);
         verified.pieces += 1;
@@ -159,7 +158,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Looks at rows again until they are the same, or differ while nothing is under way.
+    /// Rechecks rows until they match, or until they differ with no change in flight.
     async fn rows<F>(
         &mut self,
         mut keys: Vec<Vec<String>>,
@@ -207,7 +206,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Rows by primary key; here the source is whoever sends.
+    /// Fetches row hashes by primary key. `Side::Source` means the sender here.
     async fn hashes(&mut self, side: Side, sql: &str) -> Result<Hashes, MoveError> {
         let session = match side {
             Side::Source => &mut self.sender,
@@ -215,7 +214,7 @@ impl Pair<'_> {
         };
         let keys = self.table.primary.len();
         let mut hashes = Hashes::new();
-        for row in session.one("a checksum", sql).await?.rows {
+        for row in session.one("computing row checksums", sql).await?.rows {
             let values: Vec<Option<&[u8]>> = row.iter().map(Option::as_deref).collect();
             hashes.insert(self.table.key_literals(&values)?, text(&row, keys));
         }
@@ -223,15 +222,15 @@ impl Pair<'_> {
     }
 }
 
-/// A text that is the same for the same bytes only, as far as a hash can tell.
+/// Returns SQL whose result is equal only for byte-identical values, barring hash collisions.
 fn exact(column: &ColumnDefinition) -> String {
     let name = quoted(&column.name);
     match &column.kind {
-        // The type of a part of a JSON has no text of its own, but a size.
+        // The text of a JSON value does not show the types of its parts, but its size does.
         SqlType::Json => {
             format!("SHA2(CAST({name} AS CHAR), 256), JSON_STORAGE_SIZE({name}), JSON_TYPE({name})")
         }
-        // Long values are not put together, since no text may be longer than a packet.
+        // Hash long values separately: a concatenation may not exceed `max_allowed_packet`.
         SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes => {
             format!("LENGTH({name}), SHA2(CAST({name} AS BINARY), 256)")
         }
@@ -253,7 +252,7 @@ fn exact(column: &ColumnDefinition) -> String {
     }
 }
 
-/// The hash of a row. MySQL has no MD5 any more.
+/// Returns SQL for the hash of a row. It uses SHA2 because MySQL has removed MD5.
 fn hash(table: &Table) -> String {
     let columns = table.definition.columns.iter();
     let columns: Vec<&ColumnDefinition> =
@@ -264,7 +263,7 @@ fn hash(table: &Table) -> String {
     format!("SHA2(CONCAT_WS(',', CONCAT({}), {}), 256)", nulls.join(", "), values.join(", "))
 }
 
-/// Count and checksum of the rows of a piece, in whatever order.
+/// Returns a query for the row count and order-independent checksum of a chunk.
 fn checksum(table: &Table, range: &Range) -> String {
     let half = |start: u32| {
         format!("BIT_XOR(CAST(CONV(SUBSTRING(row_hash, {start}, 16), 16, 10) AS UNSIGNED))")
@@ -279,7 +278,7 @@ fn checksum(table: &Table, range: &Range) -> String {
     )
 }
 
-/// Key and hash of each row.
+/// Returns a query for the primary key and hash of each row.
 fn hashes(table: &Table, condition: &str) -> String {
     format!(
         "SELECT {}, {} FROM {} WHERE {condition}",

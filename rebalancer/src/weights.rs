@@ -1,4 +1,4 @@
-//! Asks the source server for the weights of shard key values that this process cannot compute.
+//! Fetches from the sender the collation weights of key values that cannot be computed locally.
 
 use crate::{
     error::{MoveError, Side},
@@ -13,19 +13,19 @@ use std::collections::{BTreeSet, HashMap};
 
 /// A value of the shard key: the index of its column in the key, and its stored bytes.
 pub(crate) type StoredValue = (usize, Vec<u8>);
-/// The canonical values of stored ones.
+/// Maps stored key values to their canonical form.
 pub(crate) type Weighed = HashMap<StoredValue, KeyPart>;
 
 impl WeightSource for Session {
     type Error = MoveError;
 
     async fn row(&mut self, sql: &str) -> Result<Vec<Option<Vec<u8>>>, MoveError> {
-        let row = self.one("collation weights", sql).await?.rows.pop().unwrap_or_default();
+        let row = self.one("fetching collation weights", sql).await?.rows.pop().unwrap_or_default();
         Ok(row.into_iter().map(|value| value.map(Vec::from)).collect())
     }
 }
 
-/// A connection that is opened when the first value must be weighed.
+/// Fetches collation weights over a connection that is opened on first use.
 pub(crate) struct Weigher {
     side: Side,
     endpoint: Endpoint,

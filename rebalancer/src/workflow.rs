@@ -1,5 +1,5 @@
-//! What is to be done next for a move, from what the catalog and the servers say now. Pure, and without
-//! a memory: whoever takes a job over decides the same, so the way after a crash is the usual way.
+//! Selects a move's next step from the current state of the catalog and the servers. It is
+//! stateless and does no I/O: any driver decides the same, so crash recovery uses the normal path.
 
 use crate::{Side, mover::Switches, state::Direction};
 use shardline_model::{
@@ -8,18 +8,18 @@ use shardline_model::{
 };
 use std::time::Duration;
 
-/// How calm a change stream has to be before statements begin to wait for it.
+/// The lag that a change stream must stay within before a cutover holds statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Calm {
-    /// It may be so far behind.
+    /// Maximum lag.
     pub lag_max: Duration,
-    /// And no further for so long.
+    /// How long the lag must have stayed within `lag_max`.
     pub lasting: Duration,
 }
 
 impl Calm {
-    /// What is asked for after so long a wait. On servers where every write takes long a stream is never close,
-    /// so less and less is asked; what is left of it a hold can still wait for.
+    /// Returns the requirement after waiting for `waited`. It relaxes over time, because a stream
+    /// on slow servers never gets close; a hold can still wait out the remaining lag.
     pub fn after(waited: Duration) -> Self {
         Self {
             lag_max: (Duration::from_millis(50) + waited / 50).min(Duration::from_secs(1)),
@@ -28,78 +28,78 @@ impl Calm {
     }
 }
 
-/// What a flow does in this driver.
+/// The state of a move's flow in this driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlowView {
-    /// Nothing runs.
+    /// No flow is running.
     Stopped,
-    /// It runs.
+    /// A flow is running.
     Running {
-        /// In this direction.
+        /// The flow's direction.
         direction: Direction,
         /// Every row has been copied.
         copied: bool,
-        /// It is as calm as it has to be before an attempt ([`Calm`]).
+        /// The lag is low enough for a cutover attempt ([`Calm`]).
         calm: bool,
     },
 }
 
-/// A move, as a driver sees it.
+/// The state of a move, as observed by its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// By the catalog.
+    /// The move's state in the catalog.
     pub state: MoveState,
-    /// The epoch that made it so.
+    /// The epoch at which it entered that state.
     pub since: Epoch,
     /// Every proxy has acknowledged that epoch.
     pub acknowledged: bool,
-    /// By the servers.
+    /// The cutovers recorded on the servers.
     pub switches: Switches,
-    /// Definitions and settings were found right since the epoch was acknowledged.
+    /// The preflight checks have passed since the epoch was acknowledged.
     pub checked: bool,
-    /// By this driver.
+    /// The state of the flow in this driver.
     pub flow: FlowView,
-    /// Both sides were compared, and are the same.
+    /// Verification found no differences.
     pub verified: bool,
-    /// The last attempt to change the owner failed so shortly ago that the next has to wait.
+    /// The last cutover attempt failed recently, so the next one must wait.
     pub backs_off: bool,
 }
 
-/// What is to be done for a move.
+/// The next action for a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing; look again soon. What it waits for.
+    /// Wait for the given condition, and poll again soon.
     Wait(Waits),
-    /// Look for what could make it fail.
+    /// Run the preflight checks and prepare the move.
     Check,
-    /// Begin the flow, or go on with it.
+    /// Start or resume the flow.
     Start(Direction),
-    /// End the flow where it is.
+    /// Stop the flow, keeping its progress.
     Stop,
     /// Compare both sides.
     Verify,
-    /// Hold statements, and change the owner, in this direction.
+    /// Hold statements and cut over in this direction.
     CutOver(Direction),
-    /// Take back a switch that was noted on the server and is not in the catalog: the flow goes on.
+    /// Clear a cutover record that is on the server but not in the catalog, so the flow resumes.
     Unrecord(Direction),
-    /// The next state in the catalog; None when nothing is left to be done.
+    /// Set the move's state in the catalog; `None` removes the move.
     Set(Option<MoveState>),
-    /// Take away what a server holds and does not own, and the move's own state.
+    /// Delete this side's unowned rows and the move's state.
     Clear(Side),
-    /// Nothing more, as things are wanted.
+    /// Do nothing: the desired state is reached.
     Rest,
 }
 
 /// What a move waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// Proxies that have not acknowledged it.
+    /// All proxies acknowledging the move's state.
     Acknowledgement,
-    /// The copy.
+    /// The end of the copy.
     Copy,
-    /// The change stream.
+    /// The change stream catching up.
     Lag,
-    /// The next attempt.
+    /// The end of the backoff after an aborted cutover.
     Attempt,
 }
 
@@ -115,7 +115,7 @@ pub fn next(wish: Wish, view: &View) -> Step {
     }
 }
 
-/// A hold that a driver has left. Its record on the server says whether it had gone all the way.
+/// Resolves a hold that a driver abandoned. The server's record shows whether it completed.
 fn left_held(view: &View, recorded: Option<u64>, on: MoveState) -> Step {
     let gone = recorded == Some(view.since.0);
     Step::Set(Some(if gone { on } else { view.state.released() }))
@@ -131,7 +131,7 @@ fn incoming(wish: Wish, view: &View) -> Step {
     if !view.acknowledged {
         return Step::Wait(Waits::Acknowledgement);
     }
-    // A switch whose hold was taken back before the catalog had it.
+    // A cutover was recorded, but its hold was released before the catalog was updated.
     if view.switches.forward > view.switches.reverse {
         return Step::Unrecord(Direction::Forward);
     }
@@ -158,7 +158,7 @@ fn outgoing(wish: Wish, view: &View) -> Step {
         Wish::Finish => return Step::Set(Some(MoveState::Purging)),
         Wish::Pause if view.flow == FlowView::Stopped => return Step::Rest,
         Wish::Pause => return Step::Stop,
-        // What has changed its owner is not given up, it goes back.
+        // Cancelling after the cutover rolls the move back.
         Wish::GoOn(_) | Wish::RollBack | Wish::Cancel => {}
     }
     if view.switches.reverse > view.switches.forward {
@@ -183,7 +183,7 @@ fn when_calm(calm: bool, view: &View, direction: Direction) -> Step {
     }
 }
 
-/// How far a job is whose moves, all that the catalog has of it, are there and do these steps next.
+/// Derives a job's phase from the state and next step of each of its moves in the catalog.
 pub fn phase(wish: Wish, steps: &[(MoveState, Step)]) -> JobPhase {
     let any = |wanted: fn(&(MoveState, Step)) -> bool| steps.iter().any(wanted);
     if steps.is_empty() {

@@ -1,23 +1,23 @@
-//! Transactions of a move give way. One that waits for a lock while it holds others can be part of a
-//! deadlock, and the server may choose the client's transaction for it. So on MariaDB a move's transactions do
-//! not wait: they roll back and come again. Only one that is turned away for long waits like anybody.
-//! MySQL has no such setting that is shorter than a second.
+//! Makes a move's transactions give way to clients. One that waits for a lock while holding others
+//! can cause a deadlock in which the server rolls back the client's transaction. On MariaDB they
+//! therefore roll back and retry instead of waiting, and wait only after many failed attempts.
+//! MySQL has no lock wait timeout below 1 s.
 
 use crate::{error::MoveError, session::Session};
 use shardline_binlog::Family;
 use std::time::Duration;
 
-/// How often a transaction comes again: some 30 seconds.
+/// Maximum number of retries, about 30 s in total.
 const ATTEMPTS: u32 = 300;
-/// After so many it waits for locks.
+/// Number of retries after which the transaction waits for locks.
 const PATIENCE: u32 = 60;
-/// The pause after an attempt: longer each time, up to a limit.
+/// Delay before a retry; it grows linearly up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-const WHAT: &str = "how long it waits for locks";
+const WHAT: &str = "setting the lock wait timeout";
 
-/// The attempts of one transaction.
+/// The retry state of one transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Yielding {
     attempts: u32,
@@ -25,18 +25,18 @@ pub(crate) struct Yielding {
 }
 
 impl Yielding {
-    /// Makes a session one that does not wait for locks.
+    /// Configures a session not to wait for locks.
     ///
     /// # Errors
-    /// The server refuses.
+    /// The server rejects the setting.
     pub(crate) async fn begin(session: &mut Session) -> Result<(), MoveError> {
         set_wait(session, 0).await
     }
 
-    /// After a failure: rolled back, and time for another attempt.
+    /// Rolls back after `error` and sleeps until the next attempt.
     ///
     /// # Errors
-    /// The failure, where another attempt does not help or there were enough.
+    /// Returns `error` if it is not a lock conflict or the retries are exhausted.
     pub(crate) async fn again(
         &mut self,
         session: &mut Session,
@@ -48,7 +48,7 @@ impl Yielding {
             return Err(error);
         }
         self.attempts += 1;
-        session.one("a rollback", "ROLLBACK").await?;
+        session.one("rolling back", "ROLLBACK").await?;
         if self.attempts == PATIENCE {
             self.waits = true;
             set_wait(session, 1).await?;
@@ -57,10 +57,10 @@ impl Yielding {
         Ok(())
     }
 
-    /// After a success.
+    /// Restores the no-wait setting after a successful attempt.
     ///
     /// # Errors
-    /// The server refuses.
+    /// The server rejects the setting.
     pub(crate) async fn done(self, session: &mut Session) -> Result<(), MoveError> {
         if self.waits { set_wait(session, 0).await } else { Ok(()) }
     }

@@ -1,5 +1,4 @@
-//! Names to catalog tables and columns, for every level of a statement: which table
-//! instances it reads, in which scope, and what their columns are.
+//! Name resolution: binds a statement's table and column names to the catalog, scope by scope.
 
 mod derived;
 mod names;
@@ -34,32 +33,31 @@ use std::{
     sync::Arc,
 };
 
-/// Most table references of one statement.
+/// Maximum number of table references in one statement.
 const INSTANCES_MAX: usize = 256;
 
 /// One reference to a table.
 #[derive(Clone, Debug)]
 pub(crate) struct Instance {
-    /// The catalog's table; None for what the catalog does not know (system schemas,
-    /// temporary tables, tables that do not exist).
+    /// The catalog entry. None for system schemas, temporary tables and missing tables.
     pub(crate) table: Option<Arc<Table>>,
-    /// The name that columns are qualified with.
+    /// The name that qualifies its columns: the alias, or else the table name.
     pub(crate) name: String,
-    /// The database, as far as the statement and the session say.
+    /// The database named in the statement, or else the session's current database.
     pub(crate) database: String,
     /// Whether an alias hides the table's own name.
     pub(crate) aliased: bool,
     pub(crate) scope: usize,
-    /// Where the table is named, with its database.
+    /// The pieces of the table name, including any database qualifier.
     pub(crate) pieces: Range<usize>,
-    /// WITH has something of that name, which it may mean instead.
+    /// A CTE has the same name, so the reference may mean the CTE.
     pub(crate) is_hidden: bool,
-    /// Every server has it, though nobody made it.
+    /// A system or series table that the server provides without any CREATE.
     pub(crate) is_built_in: bool,
 }
 
 impl Instance {
-    /// The table's own name, whatever its alias.
+    /// Returns the real table name, ignoring any alias.
     pub(crate) fn table_name(&self, pieces: &Pieces<'_>) -> Option<String> {
         let known = self.table.as_ref().map(|table| &table.name);
         let known = known.or(Some(&self.name).filter(|_| !self.aliased)).cloned();
@@ -74,14 +72,14 @@ impl Instance {
     }
 }
 
-/// One SELECT, UPDATE or DELETE, whose names are looked up in its own tables first.
+/// The name scope of one SELECT, UPDATE or DELETE; searched before its parent.
 #[derive(Clone, Debug)]
 pub(crate) struct Scope {
     pub(crate) parent: Option<usize>,
     pub(crate) instances: Range<usize>,
-    /// It also reads derived tables, whose columns are not known here.
+    /// The scope also reads derived tables or CTEs, whose columns are not known here.
     pub(crate) opaque: bool,
-    /// How many of these.
+    /// Number of derived tables and CTEs that the scope reads.
     others: usize,
 }
 
@@ -92,28 +90,28 @@ pub(crate) struct BoundColumn {
     pub(crate) column: usize,
 }
 
-/// What a statement's tables are and how they hang together.
+/// The result of name resolution: a statement's tables, scopes, joins and key predicates.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) instances: Vec<Instance>,
     pub(crate) scopes: Vec<Scope>,
     pub(crate) conjuncts: Conjuncts,
     derived: Vec<derived::Derived>,
-    /// How many SELECTs; more than one means subqueries, derived tables or UNION.
+    /// Number of SELECTs; more than one means subqueries, derived tables or UNION.
     pub(crate) selects: usize,
     /// Preserved and null-supplied tables of each outer join.
     pub(crate) outer_joins: Vec<(Range<usize>, Range<usize>)>,
-    /// Scatter must not be tried: NATURAL joins and the like, whose columns are not followed.
+    /// The statement has UNION, EXCEPT or INTERSECT, so a plain scatter must not be tried.
     pub(crate) has_set_operation: bool,
-    /// A name was given without a database, and the session has none.
+    /// A table name is unqualified and the session has no current database.
     pub(crate) lacks_database: bool,
-    /// Some table has FOR SYSTEM_TIME behind it.
+    /// A table is read with FOR SYSTEM_TIME.
     pub(crate) reads_past: bool,
     pub(crate) called: Option<Box<Called>>,
 }
 
 impl Facts {
-    /// What is known without the subqueries.
+    /// Drops everything but the outermost scope.
     pub(crate) fn without_subqueries(mut self) -> Self {
         let end = self.scopes.first().map_or(0, |scope| scope.instances.end);
         self.instances.truncate(end);
@@ -123,7 +121,7 @@ impl Facts {
         self
     }
 
-    /// The columns of all tables of the statement.
+    /// Returns the columns of all tables in the statement.
     pub(crate) fn columns(&self) -> impl Iterator<Item = &Column> {
         self.instances
             .iter()
@@ -131,7 +129,7 @@ impl Facts {
             .flat_map(|t| &t.columns)
     }
 
-    /// Looks a column up from `scope` outwards. None when it is not known which it is.
+    /// Resolves a column from `scope` outwards. None if it is unknown or ambiguous.
     pub(crate) fn column(&self, scope: usize, parts: &[&str]) -> Option<BoundColumn> {
         let (name, qualifier) = parts.split_last()?;
         let mut scope = Some(scope);
@@ -180,13 +178,13 @@ impl Facts {
         self.instances.get(bound.instance)?.table.as_ref()?.columns.get(bound.column)
     }
 
-    /// The place of a column in its table's shard key.
+    /// Returns a column's position in its table's shard key.
     pub(crate) fn key_index(&self, bound: BoundColumn) -> Option<usize> {
         let sharding = self.instances.get(bound.instance)?.sharding()?;
         sharding.key_columns.iter().position(|&column| column == bound.column)
     }
 
-    /// The place of a column in its table's primary key.
+    /// Returns a column's position in its table's primary key.
     pub(crate) fn primary_index(&self, bound: BoundColumn) -> Option<usize> {
         let table = self.instances.get(bound.instance)?.table.as_deref()?;
         let name = &table.columns.get(bound.column)?.name;
@@ -194,7 +192,7 @@ impl Facts {
     }
 }
 
-/// Collects the facts of a parsed statement.
+/// Resolves the names in a parsed statement.
 pub(crate) fn bind(
     statement: &Statement,
     pieces: &Pieces<'_>,
@@ -218,11 +216,11 @@ pub(crate) fn bind(
             facts.reads_past =
                 pieces.has_marked(Marks::SKIPPED) && places::reads_past(pieces, 0..pieces.len());
             if facts.reads_past && !names::is_past_of_tables(pieces, &facts) {
-                return unsupported("FOR SYSTEM_TIME of a view or a derived table");
+                return unsupported("FOR SYSTEM_TIME on a view or derived table");
             }
-            // Rows that a condition outside leaves out have been counted inside.
+            // ROWNUM() in a subquery also counts rows that an outer condition filters out.
             if facts.selects > 1 && functions::numbers_rows(pieces) {
-                return unsupported("a subquery beside ROWNUM()");
+                return unsupported("a subquery with ROWNUM()");
             }
             within::learn(statement, &mut facts, pieces);
             Ok(facts)
@@ -238,14 +236,14 @@ struct Binder<'a> {
     facts: Facts,
     /// Scopes that names are looked up in, innermost last.
     stack: SmallVec<[Option<usize>; 4]>,
-    /// For each derived table around, the first scope inside.
+    /// For each enclosing derived table, its first inner scope.
     firsts: SmallVec<[usize; 4]>,
     cte_names: BTreeSet<String>,
     /// Pieces at which a bound table's name starts.
     bound_names: BTreeSet<usize>,
 }
 
-/// The ON of a join, with the tables it ties.
+/// A join's ON or USING clause, with the table instances on each side.
 struct OnClause<'e> {
     constraint: &'e JoinConstraint,
     left: Range<usize>,
@@ -255,9 +253,9 @@ struct OnClause<'e> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OnKind {
-    /// Its rows are those of WHERE.
+    /// Inner join: the condition filters rows like WHERE.
     Inner,
-    /// Inside the null-supplied side of an outer join.
+    /// Inner join within the null-supplied side of an outer join.
     NullableInner,
     /// LEFT JOIN.
     Left,
@@ -268,7 +266,7 @@ enum OnKind {
 type Flow = ControlFlow<NotUnderstood>;
 
 fn unsupported<T>(what: &str) -> Result<T, NotUnderstood> {
-    Err(NotUnderstood { reason: format!("{what} is not understood") })
+    Err(NotUnderstood { reason: format!("cannot analyze {what}") })
 }
 
 impl Binder<'_> {
@@ -393,12 +391,12 @@ impl Binder<'_> {
         let (database, table) = match parts.as_slice() {
             [table] => (None, *table),
             [database, table] => (Some(database.value.clone()), *table),
-            _ => return unsupported("a table's name of three parts"),
+            _ => return unsupported("a three-part table name"),
         };
         let place = |part: Option<&&Ident>| part.and_then(|part| piece_of(&part.span));
         let pieces = match (place(parts.first()), place(parts.last())) {
             (Some(first), Some(last)) => first..last + 1,
-            _ => return unsupported("a table without a place"),
+            _ => return unsupported("this table reference"),
         };
         self.bound_names.insert(pieces.start);
         let is_dual = table.quote_style.is_none() && table.value.eq_ignore_ascii_case("dual");
@@ -421,14 +419,14 @@ impl Binder<'_> {
             return Ok(());
         }
         if self.facts.instances.len() >= INSTANCES_MAX {
-            return unsupported("a statement with so many tables");
+            return unsupported("a statement with this many tables");
         }
-        // Whether they are two names depends on how the servers are set up.
+        // Whether these are distinct names depends on the servers' configuration.
         let name = alias.unwrap_or(&table.value);
         let is_alike =
             |other: &Instance| other.name != name && other.name.eq_ignore_ascii_case(name);
         if self.facts.instances.iter().any(is_alike) {
-            return unsupported("a pair of table names that differ only in case");
+            return unsupported("table names that differ only in case");
         }
         self.facts.instances.push(Instance {
             is_built_in: found.is_none() && is_built_in(&database, &table.value),
@@ -501,7 +499,7 @@ impl Binder<'_> {
         }
     }
 
-    /// Tables that are named again elsewhere.
+    /// Marks DELETE targets as bound; the USING clause names them again.
     fn note_names(&mut self, from: &[TableWithJoins]) {
         for tree in from {
             if let TableFactor::Table { name, .. } = &tree.relation
@@ -521,7 +519,7 @@ fn is_right_join(join: &Join) -> bool {
 fn name_parts(name: &ObjectName) -> Result<Vec<&Ident>, NotUnderstood> {
     match name.0.iter().map(|part| part.as_ident()).collect::<Option<Vec<_>>>() {
         Some(parts) => Ok(parts),
-        None => unsupported("this name"),
+        None => unsupported("this identifier"),
     }
 }
 
@@ -560,7 +558,7 @@ impl Visitor for Binder<'_> {
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> Flow {
         if let TableFactor::Derived { lateral: false, .. } = factor {
-            // A derived table does not see the tables beside it.
+            // A derived table cannot refer to the other tables of its FROM clause.
             let around = self.stack.last().copied().flatten();
             self.stack.push(around.and_then(|scope| self.facts.scopes[scope].parent));
             self.firsts.push(self.facts.scopes.len());
@@ -579,12 +577,12 @@ impl Visitor for Binder<'_> {
         ControlFlow::Continue(())
     }
 
-    /// The parser takes any word for a name where it expects a value. So `SELECT word * FROM t` may be a product that is
-    /// called `t`, and read no table.
+    /// The parser accepts any word as a column name, so `SELECT word * FROM t` may parse as a
+    /// product with the alias `t` and appear to read no table.
     fn pre_visit_expr(&mut self, expr: &Expr) -> Flow {
         let Expr::Identifier(name) = expr else { return ControlFlow::Continue(()) };
         match piece_of(&name.span).is_some_and(|at| self.pieces.is_word(at, "FROM")) {
-            true => flow(unsupported("what stands before FROM")),
+            true => flow(unsupported("the expression before FROM")),
             false => ControlFlow::Continue(()),
         }
     }
@@ -593,7 +591,7 @@ impl Visitor for Binder<'_> {
         let first = name_parts(relation).ok().and_then(|parts| piece_of(&parts.first()?.span));
         match first {
             Some(first) if self.bound_names.contains(&first) => ControlFlow::Continue(()),
-            _ => flow(unsupported("a table named in this place")),
+            _ => flow(unsupported("a table name in this position")),
         }
     }
 }

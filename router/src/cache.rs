@@ -1,6 +1,6 @@
-//! The plan cache: templates by digest, catalog epoch and what of the session a plan
-//! depends on. A hit compares the normalised text itself, so that two statements whose
-//! fingerprints collide never share a plan.
+//! The plan cache: templates keyed by digest, catalog epoch and the session state that affects
+//! planning. A hit also compares the normalized text, so statements whose fingerprints collide
+//! never share a plan.
 
 use crate::{
     digest::Digest,
@@ -16,32 +16,32 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub const PLANS_MAX: usize = 32_768;
 /// Default size of the plan cache in bytes.
 pub const PLAN_BYTES_MAX: usize = 128 << 20;
-/// What a template weighs beside its text: a generous estimate, since plans are not measured.
+/// Estimated size of a template without its text; generous, since plans are not measured.
 const TEMPLATE_BYTES: usize = 2_048;
-/// Statements with a longer normalised text are planned each time.
+/// Statements with a longer normalized text are not cached.
 const CACHED_TEXT_BYTES_MAX: usize = 256 << 10;
 
-/// A literal that a plan depends on, such as the `1` of `GROUP BY 1`: the plan is good
-/// only for statements in which that literal is written with these bytes.
+/// A literal that a plan depends on, such as the `1` in `GROUP BY 1`. The plan is valid only for
+/// statements in which that literal has exactly these bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LiteralGuard {
-    /// Which literal, counted from 0.
+    /// Zero-based index of the literal.
     pub ordinal: usize,
-    /// Its bytes, quotes included.
+    /// The literal's source bytes, including quotes.
     pub bytes: Vec<u8>,
 }
 
 impl LiteralGuard {
-    /// Whether the literals of `sql` are what the plan depends on.
+    /// Whether `sql` has the expected literal.
     pub fn holds(&self, sql: &[u8], literals: &[LiteralSpan]) -> bool {
         literals.get(self.ordinal).is_some_and(|literal| literal.span.of(sql) == self.bytes)
     }
 }
 
-/// What a plan depends on beside the text.
+/// Everything other than the SQL text that a plan depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CacheContext<'a> {
-    /// The version of the catalog, as far as plans depend on it.
+    /// The last catalog epoch that affects plans.
     pub epoch: Epoch,
     /// The session's database.
     pub database: Option<&'a str>,
@@ -83,7 +83,7 @@ struct Entry {
 
 #[derive(Clone, Debug)]
 struct EntryWeight {
-    /// The least weight of an entry, which bounds their number.
+    /// Minimum weight of an entry, which bounds the number of entries.
     entry_min: u64,
 }
 
@@ -101,14 +101,14 @@ pub struct PlanCache {
 }
 
 impl PlanCache {
-    /// A cache of at most `plans_max` plans and about `bytes_max` bytes.
+    /// Creates a cache of at most `plans_max` plans and about `bytes_max` bytes.
     pub fn new(plans_max: usize, bytes_max: usize) -> Self {
         let entry_min = (bytes_max / plans_max.max(1)).max(1) as u64;
         let weight = EntryWeight { entry_min };
         Self { entries: Cache::with_weighter(plans_max, bytes_max as u64, weight) }
     }
 
-    /// The template for a statement, if there is one whose guards hold.
+    /// Returns the cached template for a statement, if its literal guards hold.
     pub fn get(
         &self,
         sql: &[u8],
@@ -121,7 +121,7 @@ impl PlanCache {
         (same && holds()).then(|| entry.template.clone())
     }
 
-    /// Keeps a template for the statements of this digest for which `guards` hold.
+    /// Caches a template for the statements with this digest that satisfy `guards`.
     pub fn insert(
         &self,
         digest: &Digest,
@@ -141,12 +141,12 @@ impl PlanCache {
         self.entries.insert(Key::new(digest, context), Arc::new(entry));
     }
 
-    /// How many plans it holds.
+    /// Number of cached plans.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether it holds none.
+    /// Whether the cache is empty.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

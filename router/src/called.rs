@@ -1,5 +1,5 @@
-//! What a statement reaches by calls, beside the tables that it names: the tables of stored functions, sequences, and
-//! named locks. Where not every shard has those, one server runs it. See `docs/decisions/0053-calls.md`.
+//! Indirect dependencies of a statement: tables read by stored functions, sequences and named
+//! locks. If not every shard has them, one server runs it. See `docs/internals/query-planning.md`.
 
 use crate::{
     bind::find_table,
@@ -17,39 +17,39 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, mem::take, sync::Arc};
 
-/// That of one statement; nothing for nearly all.
+/// The indirect dependencies of one statement. Most statements have none.
 #[derive(Debug, Default)]
 pub(crate) struct Called {
-    /// What its functions use, and those that these call.
+    /// What its stored functions use, transitively.
     pub(crate) uses: Uses,
-    /// The tables of that which are there.
+    /// The base tables in `uses` that exist in the catalog.
     pub(crate) tables: Vec<Arc<Table>>,
-    /// Its views with their SELECTs.
+    /// The views reached, each with its SELECT.
     pub(crate) views: Vec<(TableName, String)>,
-    /// The sequences that it takes numbers from.
+    /// The sequences that the statement advances or sets.
     pub(crate) sequences: Vec<Arc<Table>>,
     pub(crate) locks_names: bool,
-    /// The views that the statement names itself are among [`Self::views`].
+    /// [`Self::views`] includes the views that the statement names directly.
     pub(crate) has_own_views: bool,
     reaches_hidden: bool,
     seen: BTreeSet<TableId>,
 }
 
-/// A database, and a name in it.
+/// A database and an object name.
 type Name = (String, String);
 
-/// What is still to be followed.
+/// A pending item of the dependency traversal.
 enum Step<'c> {
-    /// Names, and where their tables are looked for.
+    /// Names to resolve, and the catalog to resolve their tables in.
     Uses(Uses, &'c Catalog),
     Call(Name),
     Table(Arc<Table>),
-    /// One whose tables and views are followed.
+    /// A view whose dependencies have all been visited.
     View(TableName, String),
 }
 
 impl Called {
-    /// None where it reaches nothing.
+    /// Collects a statement's indirect dependencies; None if it has none.
     pub(crate) fn of(
         pieces: &Pieces<'_>,
         catalog: &Catalog,
@@ -79,8 +79,8 @@ impl Called {
         is_any.then(|| Box::new(called))
     }
 
-    /// Adds the views of a query, where one of them cannot be written out in it: a temporary table hides what it reads, or
-    /// the session's character set cannot say its names.
+    /// Adds the query's views if one cannot be inlined: a temporary table hides a table that it
+    /// reads, or the session's character set cannot represent its names.
     fn add_views(&mut self, pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) {
         let names = places::tables(pieces);
         let names = names.iter().filter_map(|name| places::named(pieces, name, database));
@@ -90,14 +90,14 @@ impl Called {
         let alone = reached(views.clone(), catalog);
         let is_foreign = !pieces.mode.utf8 && alone.views.iter().any(|view| !view.1.is_ascii());
         if alone.reaches_hidden || is_foreign {
-            // Who may read a view needs no right on its tables.
+            // Reading a view requires no privileges on its base tables.
             let of_functions = self.uses.tables.clone();
             self.follow(views, catalog);
             (self.uses.tables, self.has_own_views) = (of_functions, true);
         }
     }
 
-    /// Adds what is used, and what that uses.
+    /// Adds `used` and its transitive dependencies.
     fn follow(&mut self, used: Uses, catalog: &Catalog) {
         let mut open = vec![Step::Uses(used, catalog)];
         while let Some(step) = open.pop() {
@@ -138,33 +138,34 @@ impl Called {
                     catalog.under.as_deref().unwrap_or(catalog),
                 ),
             ]),
-            // `home` refuses it.
+            // `home` reports the error.
             Err(_) => open.push(Step::View(name, select.clone())),
         }
     }
 
-    /// Whether a shard that ran it for its own rows would lack something.
+    /// Whether it needs a table, sequence or named lock that not every shard has.
     pub(crate) fn needs_one_server(&self) -> bool {
         self.locks_names
             || !self.sequences.is_empty()
             || self.tables.iter().any(|table| !matches!(table.kind, TableKind::Broadcast))
     }
 
-    /// Refuses that several shards run it, where that is so.
+    /// Refuses multi-shard execution if the statement needs one server.
     pub(crate) fn on_several(called: Option<&Self>) -> Result<(), Refusal> {
         match called.is_some_and(Self::needs_one_server) {
             true => Err(Refusal::not_supported(
-                "a function of the statement needs tables, a sequence or locks that not every shard has",
-                "call it in a SELECT, and write its value into the statement",
+                "a function in the statement uses tables, a sequence or named locks that are not \
+                 on every shard",
+                "call it in a separate SELECT and use the result in the statement",
             )),
             false => Ok(()),
         }
     }
 
-    /// The only shard whose server can run it, if there is one.
+    /// Returns the shard that must run the statement, if any.
     ///
     /// # Errors
-    /// None can.
+    /// Its sequences and named locks are on different shards, or a view cannot be tokenized.
     pub(crate) fn home(&self, catalog: &Catalog) -> Result<Option<ShardId>, Refusal> {
         for (_, select) in &self.views {
             Pieces::of(select.as_bytes(), SqlMode::default())?;
@@ -178,14 +179,14 @@ impl Called {
         if homes.len() > 1 {
             return Err(Refusal::not_supported(
                 "the statement's sequences and named locks are on different shards",
-                "make the sequences anew: new ones are on the shard of the locks",
+                "recreate the sequences; new ones are placed on the shard of the named locks",
             ));
         }
         Ok(homes.first().copied())
     }
 }
 
-/// Every name in front of a parenthesis, behind its database.
+/// Collects possible function calls: every name followed by `(`, with its database.
 fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> Uses {
     let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
     let names = opens.filter_map(|end| {
@@ -195,14 +196,14 @@ fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> Uses {
     Uses { calls: names.collect(), ..Uses::default() }
 }
 
-/// All that is reached from there; and the views among that, each behind those that it needs.
+/// Returns the transitive dependencies of `used`; each view follows the views that it reads.
 fn reached(used: Uses, catalog: &Catalog) -> Called {
     let mut all = Called::default();
     all.follow(used, catalog);
     all
 }
 
-/// What the definition of a function of this database uses by itself.
+/// Returns the direct dependencies of a function or view definition in `database`.
 pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> Uses {
     let tables = places::tables(pieces);
     let tables: BTreeSet<_> =
@@ -219,20 +220,20 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> Uses {
     }
 }
 
-/// Whether a text may call a stored function that reads tables.
+/// Whether `sql` may call a stored function that reads tables.
 pub fn reads_tables(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
     catalog.has_functions()
         && Pieces::of(sql, mode)
             .is_ok_and(|pieces| !reached(calls(&pieces, database), catalog).uses.tables.is_empty())
 }
 
-/// Whether a text may call a stored function that says something else on each server.
+/// Whether `sql` may call a stored function whose result differs between servers.
 pub fn is_volatile(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
     Pieces::of(sql, mode)
         .is_ok_and(|pieces| reached(calls(&pieces, database), catalog).uses.is_volatile)
 }
 
-/// Whether any server that has the session's variables gives an expression its value, and changes nothing by it.
+/// Whether any server can evaluate an expression from session variables, without side effects.
 pub fn is_plain_value(
     sql: &[u8],
     mode: SqlMode,

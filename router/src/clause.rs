@@ -1,7 +1,6 @@
-//! Sharding clauses: `SHARD BY HASH | RANGE | LIST`, `BROADCAST` and `SINGLE`. They are
-//! read from the tokens of a statement, from an executable comment that no server
-//! executes, and from a table's COMMENT, and rendered for SHOW CREATE TABLE. The grammar
-//! is in `docs/sql-surface.md`.
+//! Sharding clauses: `SHARD BY HASH | RANGE | LIST`, `BROADCAST` and `SINGLE`. They are parsed from
+//! a statement's tokens, from an executable comment that no server executes, or from a table's
+//! COMMENT, and rendered for SHOW CREATE TABLE. See `docs/reference/sql.md` for the grammar.
 
 pub(crate) mod find;
 pub mod of_table;
@@ -19,20 +18,19 @@ use crate::{
 };
 use shardline_model::{key::Literal, sql::quote_standard_string};
 
-/// Most columns of a shard key.
+/// Maximum number of columns in a shard key.
 pub const KEY_COLUMNS_MAX: usize = 16;
-/// Most units of one clause.
+/// Maximum number of units in one clause.
 pub const UNITS_MAX: usize = 4_096;
-/// Most values in one clause.
+/// Maximum number of values in one clause.
 pub const VALUES_MAX: usize = 65_536;
 
-/// Whether a clause may start here: enough to tell it from a table option.
+/// Whether a sharding clause, rather than a table option, may start at the cursor.
 pub(crate) fn starts(cursor: &Cursor<'_, '_>) -> bool {
     cursor.are("SHARD BY") || cursor.is("BROADCAST") || cursor.is("SINGLE")
 }
 
-/// Reads a clause; `SHARD BY` may be left out when `short`. A colocated table without a
-/// database is in `database`.
+/// Parses a clause. `short` makes `SHARD BY` optional; `database` is the default for COLOCATE.
 pub(crate) fn parse(
     cursor: &mut Cursor<'_, '_>,
     database: &str,
@@ -68,7 +66,7 @@ pub(crate) fn parse(
     Err(cursor.unexpected("HASH, RANGE or LIST"))
 }
 
-/// Reads a clause that stands alone.
+/// Parses a text that contains only a sharding clause.
 pub(crate) fn parse_alone(
     text: &[u8],
     mode: SqlMode,
@@ -92,25 +90,25 @@ fn expect_words(cursor: &mut Cursor<'_, '_>, words: &str) -> Result<(), Refusal>
 }
 
 fn columns(cursor: &mut Cursor<'_, '_>) -> Result<Vec<String>, Refusal> {
-    expect(cursor, TokenKind::LeftParen, "( and the shard key's columns")?;
+    expect(cursor, TokenKind::LeftParen, "( and the shard key columns")?;
     let mut columns = Vec::new();
     loop {
-        columns.push(cursor.identifier().ok_or_else(|| cursor.unexpected("a column's name"))?);
+        columns.push(cursor.identifier().ok_or_else(|| cursor.unexpected("a column name"))?);
         if columns.len() > KEY_COLUMNS_MAX {
-            return Err(too_many("columns of a shard key", KEY_COLUMNS_MAX));
+            return Err(too_many("shard key columns", KEY_COLUMNS_MAX));
         }
         if !cursor.accept_kind(TokenKind::Comma) {
             break;
         }
     }
-    expect(cursor, TokenKind::RightParen, ") after the shard key's columns")?;
+    expect(cursor, TokenKind::RightParen, ") after the shard key columns")?;
     Ok(columns)
 }
 
 fn too_many(what: &str, limit: usize) -> Refusal {
     Refusal::not_supported(
-        format!("there are more than {limit} {what} in one sharding clause"),
-        "use fewer; units can be split later",
+        format!("the sharding clause has more than {limit} {what}"),
+        "specify fewer; units can be split later",
     )
 }
 
@@ -122,7 +120,7 @@ fn colocate(cursor: &mut Cursor<'_, '_>, database: &str) -> Result<Option<TableN
     let parenthesis = cursor.accept_kind(TokenKind::LeftParen);
     let table = cursor.table(Some(database))?;
     if parenthesis {
-        expect(cursor, TokenKind::RightParen, ") after the table's name")?;
+        expect(cursor, TokenKind::RightParen, ") after the table name")?;
     }
     Ok(Some(table))
 }
@@ -130,9 +128,9 @@ fn colocate(cursor: &mut Cursor<'_, '_>, database: &str) -> Result<Option<TableN
 /// `s1` or `(s1)`.
 fn shard_name(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     let parenthesis = cursor.accept_kind(TokenKind::LeftParen);
-    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a shard's name"))?;
+    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a shard name"))?;
     if parenthesis {
-        expect(cursor, TokenKind::RightParen, ") after the shard's name")?;
+        expect(cursor, TokenKind::RightParen, ") after the shard name")?;
     }
     Ok(name)
 }
@@ -168,7 +166,7 @@ fn range_units(
             break;
         }
     }
-    expect(cursor, TokenKind::RightParen, ", or ) after a unit")?;
+    expect(cursor, TokenKind::RightParen, "',' or ')' after a range")?;
     Ok(units)
 }
 
@@ -185,11 +183,11 @@ fn list_units(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<ListUnits, 
         if cursor.accept("DEFAULT") {
             let shard = on_shard(cursor)?;
             if default.replace(shard).is_some() {
-                return Err(Refusal::syntax("DEFAULT is given twice", "leave one of them out"));
+                return Err(Refusal::syntax("DEFAULT is specified twice", "remove one of them"));
             }
         } else {
             expect_words(cursor, "VALUES IN")?;
-            expect(cursor, TokenKind::LeftParen, "( and values")?;
+            expect(cursor, TokenKind::LeftParen, "( and a list of values")?;
             let mut values = Vec::new();
             loop {
                 values.push(list_key(cursor, columns)?);
@@ -201,18 +199,18 @@ fn list_units(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<ListUnits, 
                     break;
                 }
             }
-            expect(cursor, TokenKind::RightParen, ", or ) after a value")?;
+            expect(cursor, TokenKind::RightParen, "',' or ')' after a value")?;
             units.push(ListClauseUnit { values, shard: on_shard(cursor)? });
         }
         if !cursor.accept_kind(TokenKind::Comma) {
             break;
         }
     }
-    expect(cursor, TokenKind::RightParen, ", or ) after a unit")?;
+    expect(cursor, TokenKind::RightParen, "',' or ')' after a list")?;
     Ok((units, default))
 }
 
-/// A value of a list: `x`, or `(x, y)` for several columns.
+/// Parses one list value: `x`, or `(x, y)` for a composite key.
 fn list_key(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<Vec<String>, Refusal> {
     if !cursor.accept_kind(TokenKind::LeftParen) {
         return key(cursor, 1).and_then(|key| arity(key, columns));
@@ -227,12 +225,12 @@ fn arity(key: Vec<String>, columns: usize) -> Result<Vec<String>, Refusal> {
         return Ok(key);
     }
     Err(Refusal::syntax(
-        format!("a value has {} parts, the shard key has {columns} columns", key.len()),
-        "give one literal for each column, in parentheses",
+        format!("a value has {} parts, but the shard key has {columns} columns", key.len()),
+        "specify one literal for each column, in parentheses",
     ))
 }
 
-/// Literals separated by commas, one for each column.
+/// Parses comma-separated literals, one for each column.
 fn key(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<Vec<String>, Refusal> {
     let mut parts = vec![literal(cursor)?];
     while parts.len() < columns && cursor.accept_kind(TokenKind::Comma) {
@@ -241,8 +239,8 @@ fn key(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<Vec<String>, Refus
     arity(parts, columns)
 }
 
-/// One literal in its canonical form, which is the same under every sql_mode: a number
-/// as written, `'text'` without a backslash, `_utf8mb4 0x..` for other text, `0x..`.
+/// Parses a literal into a canonical form that does not depend on sql_mode: a number as written,
+/// `'text'` without backslashes, `_utf8mb4 0x..` for other text, or `0x..` for bytes.
 fn literal(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     let typed = cursor.accept_any(&["DATE", "TIMESTAMP", "TIME"]);
     if typed && cursor.kind() != Some(TokenKind::String) {
@@ -305,8 +303,7 @@ fn text_literal(bytes: &[u8]) -> Option<String> {
     Some(quote_standard_string(&text))
 }
 
-/// `2026-01-31 12:00:00` without quotes, as SHOW CREATE TABLE writes it after DATE or
-/// TIMESTAMP.
+/// Parses an unquoted `2026-01-31 12:00:00`, as SHOW CREATE TABLE prints after DATE or TIMESTAMP.
 fn bare_temporal(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     let first = cursor.index;
     while !matches!(cursor.kind(), None | Some(TokenKind::Comma | TokenKind::RightParen)) {
@@ -320,7 +317,7 @@ fn bare_temporal(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     Ok(format!("'{}'", String::from_utf8_lossy(text)))
 }
 
-/// The value of a literal of a [`ShardingClause`].
+/// Evaluates a canonical literal from a [`ShardingClause`].
 pub fn literal_value(text: &str) -> Option<Literal<'static>> {
     let mode = SqlMode::default();
     let (negative, rest) = match text.strip_prefix('-') {

@@ -1,6 +1,6 @@
-//! What WHERE and ON say about shard keys: equalities and ranges with known values, and
-//! equalities between the key columns of tables of one colocation group. Only what is
-//! true of every row that can matter is kept; leaving something out is always safe.
+//! Extracts shard key predicates from WHERE and ON: equalities and ranges over constants, and
+//! equalities between key columns within one colocation group. Only predicates that hold for every
+//! relevant row are kept; omitting one is always safe.
 
 use crate::{
     bind::{BoundColumn, Facts, column_parts},
@@ -11,37 +11,37 @@ use smallvec::SmallVec;
 use sqlparser::ast::{BinaryOperator, Expr, ObjectName, UnaryOperator};
 use std::ops::Range;
 
-/// Most values of one IN list, or of ORed equalities, that are looked at.
+/// Maximum number of values in an IN list, or in ORed equalities, used for routing.
 const VALUES_MAX: usize = 4_096;
 
-/// A value that is known when the statement is bound to its literals and parameters.
+/// A value that becomes known when the template is bound to literals and parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ValueRef {
     /// NULL.
     Null,
     /// TRUE and FALSE, which are 1 and 0.
     Boolean(bool),
-    /// A literal by number, perhaps behind a minus sign.
+    /// A literal by index, optionally negated.
     Literal { ordinal: u32, negative: bool },
     /// `DATE '..'` and the like.
     Temporal { ordinal: u32 },
-    /// A parameter by number, perhaps behind a minus sign.
+    /// A parameter by index, optionally negated.
     Parameter { index: u32, negative: bool },
 }
 
-/// A limit of a range.
+/// One end of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Bound {
     pub(crate) value: ValueRef,
     pub(crate) inclusive: bool,
 }
 
-/// What is known about one key column.
+/// A constraint on one key column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Predicate {
-    /// It is one of these; NULL among them matches nothing.
+    /// The column equals one of these values; a NULL matches nothing.
     In(Vec<ValueRef>),
-    /// It lies between these.
+    /// The column lies within this range; None is unbounded.
     Range { low: Option<Bound>, high: Option<Bound> },
 }
 
@@ -52,20 +52,19 @@ pub(crate) struct KeySlot {
     pub(crate) index: usize,
 }
 
-/// Everything that was learnt.
+/// The shard key predicates and equalities of a statement.
 #[derive(Debug, Default)]
 pub(crate) struct Conjuncts {
     predicates: Vec<(KeySlot, Predicate)>,
-    /// Classes of equal key columns; every member is in exactly one.
+    /// Equivalence classes of key columns; each column is in at most one.
     classes: Vec<Vec<KeySlot>>,
-    /// A key column of a subquery that equals one of the query around it.
+    /// Pairs of a subquery's key column and the outer key column that it equals.
     from_outer: Vec<(KeySlot, KeySlot)>,
 }
 
 impl Conjuncts {
-    /// Learns from a condition that every row of its tables meets. `filters` is false
-    /// inside the null-supplied side of an outer join: there only equalities between
-    /// its own columns count.
+    /// Records the terms of a WHERE or inner-join condition. `filters` is false within the
+    /// null-supplied side of an outer join, where only equalities between columns count.
     pub(crate) fn filter(
         &mut self,
         facts: &Facts,
@@ -84,9 +83,8 @@ impl Conjuncts {
         }
     }
 
-    /// Learns from the ON of an outer join: it ties null-supplied tables to preserved
-    /// ones, and all of them to the same class, so that it says nothing about preserved
-    /// tables among themselves.
+    /// Records an outer join's ON clause. It links null-supplied tables to a single class of
+    /// preserved columns, so it never implies an equality between preserved tables.
     pub(crate) fn outer(
         &mut self,
         facts: &Facts,
@@ -109,7 +107,7 @@ impl Conjuncts {
         self.tie_outer(facts, &ties);
     }
 
-    /// Learns from USING.
+    /// Records the equalities of a USING clause.
     pub(crate) fn using(
         &mut self,
         facts: &Facts,
@@ -186,12 +184,12 @@ impl Conjuncts {
             || self.class_of(left).is_some_and(|class| self.classes[class].contains(&right))
     }
 
-    /// Learns that only those rows of a subquery matter whose key equals that of the row around it.
+    /// Records that only subquery rows whose key equals the outer row's key are relevant.
     pub(crate) fn tie_within(&mut self, facts: &Facts, inner: BoundColumn, outer: BoundColumn) {
         self.from_outer.extend(key_slots(facts, inner, outer));
     }
 
-    /// The key columns that one equals, in the rows that matter.
+    /// Returns all key columns that equal `slot` in the relevant rows, transitively.
     pub(crate) fn reached(&self, slot: KeySlot) -> Vec<KeySlot> {
         let mut reached = vec![slot];
         let mut next = 0;
@@ -208,7 +206,7 @@ impl Conjuncts {
         reached
     }
 
-    /// All that holds for one key column, also by way of columns that equal it.
+    /// Returns all predicates on a key column, including those on columns equal to it.
     pub(crate) fn of(&self, slot: KeySlot) -> Vec<Predicate> {
         let reached = self.reached(slot);
         let held = self.predicates.iter().filter(|(slot, _)| reached.contains(slot));
@@ -216,7 +214,7 @@ impl Conjuncts {
     }
 }
 
-/// Both as key columns, when they have the same place in the key of one group.
+/// Returns both columns as key slots if they share a key position in one colocation group.
 fn key_slots(facts: &Facts, left: BoundColumn, right: BoundColumn) -> Option<(KeySlot, KeySlot)> {
     let slot = |bound: BoundColumn| {
         Some(KeySlot { instance: bound.instance, index: facts.key_index(bound)? })
@@ -227,17 +225,17 @@ fn key_slots(facts: &Facts, left: BoundColumn, right: BoundColumn) -> Option<(Ke
         .then_some((left, right))
 }
 
-/// The terms of a condition that all must be true.
+/// Splits a condition into its ANDed terms.
 pub(crate) fn and_terms(condition: &Expr) -> Terms<'_> {
     flatten(condition, &BinaryOperator::And)
 }
 
-/// The terms of a condition of which one must be true.
+/// Splits a condition into its ORed terms.
 pub(crate) fn or_terms(condition: &Expr) -> Terms<'_> {
     flatten(condition, &BinaryOperator::Or)
 }
 
-/// The operands of one operator.
+/// The flattened operands of one operator.
 pub(crate) type Terms<'e> = SmallVec<[&'e Expr; 4]>;
 
 fn flatten<'e>(condition: &'e Expr, operator: &BinaryOperator) -> Terms<'e> {
@@ -262,8 +260,7 @@ fn bare(mut expr: &Expr) -> &Expr {
     expr
 }
 
-/// What the condition of a statement on one table says about the columns of that table's
-/// primary key.
+/// Extracts the primary key predicates from the condition of a single-table statement.
 pub(crate) fn of_primary_key(
     facts: &Facts,
     pieces: &Pieces<'_>,
@@ -274,7 +271,7 @@ pub(crate) fn of_primary_key(
     terms.flat_map(|term| reader.predicates(term)).collect()
 }
 
-/// What the condition of a statement on one table says about that table's columns, by their places in it.
+/// Extracts the predicates on all columns, by column index, of a single-table statement.
 pub(crate) fn of_columns(
     facts: &Facts,
     pieces: &Pieces<'_>,
@@ -285,12 +282,12 @@ pub(crate) fn of_columns(
     terms.flat_map(|term| reader.predicates(term)).collect()
 }
 
-/// Reads terms in one scope.
+/// Extracts predicates from terms in one scope.
 struct Reader<'a> {
     facts: &'a Facts,
     pieces: &'a Pieces<'a>,
     scope: usize,
-    /// The place of a column in the key that predicates are gathered for.
+    /// Maps a column to its position in the key that predicates are collected for.
     place: fn(&Facts, BoundColumn) -> Option<usize>,
 }
 
@@ -310,7 +307,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A key column of this scope's own tables.
+    /// Resolves `expr` to a key column of this scope's own tables.
     fn key(&self, expr: &Expr) -> Option<KeySlot> {
         let bound = self.column(expr)?;
         let own = self.facts.is_of(self.scope, bound.instance);
@@ -322,7 +319,7 @@ impl Reader<'_> {
         value_ref(expr, self.pieces)
     }
 
-    /// What a term says about key columns: one fact, or several for a row constructor.
+    /// Returns a term's key predicates: at most one, except for a row constructor.
     fn predicates(&self, term: &Expr) -> SmallVec<[(KeySlot, Predicate); 1]> {
         if let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = term
             && let (Expr::Tuple(left), Expr::Tuple(right)) = (bare(left), bare(right))
@@ -367,7 +364,7 @@ impl Reader<'_> {
     ) -> Option<(KeySlot, Predicate)> {
         match op {
             BinaryOperator::Eq => self.equality(left, right),
-            // A null-supplied row can meet `<=> NULL`.
+            // A null-supplied row can match `<=> NULL`.
             BinaryOperator::Spaceship => self.equality(left, right).filter(|(_, predicate)| {
                 matches!(predicate, Predicate::In(values)
                     if matches!(values[..], [ValueRef::Literal { .. } | ValueRef::Boolean(_)]))
@@ -416,7 +413,7 @@ impl Reader<'_> {
     }
 }
 
-/// A literal or parameter of the tree.
+/// Converts a literal or parameter node to a [`ValueRef`].
 pub(crate) fn value_ref(expr: &Expr, pieces: &Pieces<'_>) -> Option<ValueRef> {
     let (expr, negative) = match bare(expr) {
         Expr::UnaryOp { op: UnaryOperator::Minus, expr } => (bare(expr), true),
@@ -435,7 +432,7 @@ pub(crate) fn value_ref(expr: &Expr, pieces: &Pieces<'_>) -> Option<ValueRef> {
     }
 }
 
-/// The value that one piece is.
+/// Converts a single piece to a [`ValueRef`].
 pub(crate) fn piece_value(pieces: &Pieces<'_>, index: usize, negative: bool) -> Option<ValueRef> {
     let piece = pieces.get(index)?;
     match piece.kind {

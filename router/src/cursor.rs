@@ -1,12 +1,11 @@
-//! A position in a statement's tokens, for the recognisers of clauses, session
-//! statements and DDL. It goes forward only over what was asked for.
+//! A token cursor for the hand-written parsers of sharding clauses, session statements and DDL. It
+//! advances only past tokens that match.
 
 use crate::{
     lexer::{Span, TokenKind, Tokens},
     plan::{Refusal, TableName},
 };
 
-/// A position in tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor<'t, 'a> {
     pub(crate) tokens: &'t Tokens<'a>,
@@ -31,7 +30,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         self.tokens.is_keyword(self.index, keyword)
     }
 
-    /// Whether the next words are these, separated by spaces.
+    /// Whether the next words match `keywords`, a space-separated list.
     pub(crate) fn are(&self, keywords: &str) -> bool {
         keywords
             .split(' ')
@@ -39,7 +38,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
             .all(|(i, word)| self.tokens.is_keyword(self.index + i, word))
     }
 
-    /// Goes behind these words if they come next.
+    /// Consumes `keywords` if they come next.
     pub(crate) fn accept(&mut self, keywords: &str) -> bool {
         let accepted = self.are(keywords);
         if accepted {
@@ -48,26 +47,26 @@ impl<'t, 'a> Cursor<'t, 'a> {
         accepted
     }
 
-    /// Goes behind the first of these words that comes next.
+    /// Consumes the first of the alternatives that matches.
     pub(crate) fn accept_any(&mut self, keywords: &[&str]) -> bool {
         keywords.iter().any(|keyword| self.accept(keyword))
     }
 
-    /// Goes behind a token of this kind if it comes next.
+    /// Consumes the next token if it has this kind.
     pub(crate) fn accept_kind(&mut self, kind: TokenKind) -> bool {
         let accepted = self.kind() == Some(kind);
         self.index += usize::from(accepted);
         accepted
     }
 
-    /// An identifier, unquoted.
+    /// Consumes an identifier and returns it unquoted.
     pub(crate) fn identifier(&mut self) -> Option<String> {
         let name = self.tokens.identifier(self.index)?.into_owned();
         self.index += 1;
         Some(name)
     }
 
-    /// An identifier or a string, unquoted.
+    /// Consumes an identifier or string and returns it unquoted.
     pub(crate) fn name_or_string(&mut self) -> Option<String> {
         if self.kind() == Some(TokenKind::String) {
             return self.string();
@@ -75,7 +74,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         self.identifier()
     }
 
-    /// One string token's value; None when it is not UTF-8.
+    /// Consumes one string token; None if there is none or it is not UTF-8.
     pub(crate) fn string(&mut self) -> Option<String> {
         if self.kind() != Some(TokenKind::String) {
             return None;
@@ -87,7 +86,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         Some(value)
     }
 
-    /// Digits.
+    /// Consumes an unsigned integer.
     pub(crate) fn integer(&mut self) -> Option<u64> {
         if self.kind() != Some(TokenKind::Integer) {
             return None;
@@ -97,23 +96,23 @@ impl<'t, 'a> Cursor<'t, 'a> {
         Some(value)
     }
 
-    /// `[database.]table`.
+    /// Consumes `[database.]table`.
     pub(crate) fn table(&mut self, database: Option<&str>) -> Result<TableName, Refusal> {
-        let first = self.identifier().ok_or_else(|| self.unexpected("a table's name"))?;
+        let first = self.identifier().ok_or_else(|| self.unexpected("a table name"))?;
         if !self.accept_kind(TokenKind::Dot) {
             let database = database.ok_or_else(Refusal::no_database)?.to_owned();
             return Ok(TableName { database, table: first });
         }
-        let table = self.identifier().ok_or_else(|| self.unexpected("a table's name"))?;
+        let table = self.identifier().ok_or_else(|| self.unexpected("a table name"))?;
         Ok(TableName { database: first, table })
     }
 
-    /// The bytes from token `first` to the last token before the position.
+    /// Returns the source bytes from token `first` through the last consumed token.
     pub(crate) fn source(&self, first: usize) -> &'a [u8] {
         self.span_from(first).of(self.tokens.sql)
     }
 
-    /// The span from token `first` to the last token before the position.
+    /// Returns the span from token `first` through the last consumed token.
     pub(crate) fn span_from(&self, first: usize) -> Span {
         match (self.tokens.get(first), self.index.checked_sub(1).and_then(|i| self.tokens.get(i))) {
             (Some(start), Some(end)) if first < self.index => {
@@ -123,7 +122,7 @@ impl<'t, 'a> Cursor<'t, 'a> {
         }
     }
 
-    /// Goes behind the parenthesis that closes the one at the position.
+    /// Skips a parenthesized group; false if none starts here or it is not closed.
     pub(crate) fn skip_parentheses(&mut self) -> bool {
         if self.kind() != Some(TokenKind::LeftParen) {
             return false;
@@ -143,12 +142,12 @@ impl<'t, 'a> Cursor<'t, 'a> {
         false
     }
 
-    /// Goes to the next comma outside parentheses, or to the end.
+    /// Advances to the next comma outside parentheses, or to the end.
     pub(crate) fn skip_to_comma(&mut self) {
         self.skip_to_comma_before(self.tokens.len());
     }
 
-    /// Goes to the next comma outside parentheses, and stops looking at token `end`.
+    /// Advances to the next comma outside parentheses, but stops searching at token `end`.
     pub(crate) fn skip_to_comma_before(&mut self, end: usize) {
         while let Some(kind) = self.kind().filter(|_| self.index < end) {
             match kind {
@@ -162,18 +161,18 @@ impl<'t, 'a> Cursor<'t, 'a> {
     /// The next token as text, for messages.
     pub(crate) fn shown(&self) -> String {
         if self.at_end() {
-            return "the end".into();
+            return "the end of the statement".into();
         }
         let text = String::from_utf8_lossy(self.tokens.text(self.index));
         let short: String = text.chars().take(40).collect();
         format!("'{short}'")
     }
 
-    /// A syntax error at the position.
+    /// Builds a syntax error at the current position.
     pub(crate) fn unexpected(&self, wanted: &str) -> Refusal {
         Refusal::syntax(
             format!("expected {wanted} near {}", self.shown()),
-            "see docs/sql-surface.md for the grammar",
+            "see docs/reference/sql.md for the syntax",
         )
     }
 }

@@ -1,6 +1,5 @@
-//! Recognises schema changes from tokens: which tables, which sharding, and the text for
-//! the servers without our clause. Column definitions are the servers' matter: the
-//! catalog reads them back from `information_schema`.
+//! Recognizes DDL from tokens: the tables, the sharding clause, and the SQL to send without it.
+//! Column definitions are left to the servers; the catalog reads them from `information_schema`.
 
 mod alter;
 mod filled;
@@ -15,13 +14,13 @@ use crate::{
 };
 use shardline_model::catalog::Catalog;
 
-/// Most tables in one statement.
+/// Maximum number of tables in one statement.
 const TABLES_MAX: usize = 1_000;
 /// Databases that belong to the servers or to the cluster itself.
 const SYSTEM_DATABASES: &[&str] =
     &["_shardline", "information_schema", "mysql", "performance_schema", "sys"];
 
-/// Recognises a statement that starts with CREATE, ALTER, DROP, TRUNCATE or RENAME.
+/// Parses a statement that starts with CREATE, ALTER, DROP, TRUNCATE or RENAME.
 pub(crate) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -42,8 +41,8 @@ pub(crate) fn recognise(
     Ok(Plan::Ddl(Ddl { kind, sql: without(tokens.sql, &cuts) }))
 }
 
-/// A column's default, or a view, would take the numbers of the server that has the row, or tell of a proxy's session there.
-/// Of what stands before a byte.
+/// Refuses, before byte `end`, sequence calls in a definition and session functions in a column
+/// default. They would use the local server's sequence or the proxy's backend session.
 fn refuse_calls(tokens: &Tokens<'_>, end: usize) -> Result<(), Refusal> {
     let takes = |at: usize| {
         (tokens.is_keyword(at, "NEXTVAL") && tokens.kind(at + 1) == Some(TokenKind::LeftParen))
@@ -61,20 +60,21 @@ fn refuse_calls(tokens: &Tokens<'_>, end: usize) -> Result<(), Refusal> {
     };
     if (0..definition).skip_while(|at| !is_default(*at)).any(of_session) {
         return Err(Refusal::not_supported(
-            "a column's default asks for the user or the connection, and servers know the proxy's alone",
-            "write USER() or its kin into the INSERT",
+            "a column default cannot use the current user or connection: shards see only the \
+             proxy's session",
+            "call the function, such as USER(), in the INSERT instead",
         ));
     }
     if !(0..definition).any(takes) {
         return Ok(());
     }
     Err(Refusal::not_supported(
-        "a definition takes numbers of a sequence, which one shard has",
-        "make it AUTO_INCREMENT, or SELECT NEXTVAL() and write the number into the INSERT",
+        "a table or view definition cannot use a sequence, whose values are on one shard only",
+        "use AUTO_INCREMENT, or SELECT NEXTVAL() and pass the value to the INSERT",
     ))
 }
 
-/// Servers keep a sequence as a table of these columns, and DROP SEQUENCE must drop no other.
+/// Stops DROP SEQUENCE from dropping a table. Servers store a sequence as a table of these columns.
 fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
     let Some(table) = catalog.table(&name.database, &name.table) else { return Ok(()) };
     let columns = ["next_not_cached_value", "minimum_value", "maximum_value", "start_value"];
@@ -89,9 +89,9 @@ fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
     ))
 }
 
-/// How many columns a sequence has.
+/// Number of columns in a sequence's table.
 const SEQUENCE_COLUMNS: usize = 8;
-/// What a server says of a table where it wants a sequence.
+/// The server's error number for a table used where a sequence is required.
 const NOT_SEQUENCE: u16 = 4_090;
 
 fn kind(
@@ -109,7 +109,7 @@ fn kind(
     if cursor.accept("CREATE SEQUENCE") {
         let if_not_exists = cursor.accept("IF NOT EXISTS");
         let table = cursor.table(database)?;
-        // All are where the named locks are, whatever rules say of tables: one statement may use any of them.
+        // Sequences ignore table rules and share the named locks' shard, so they can be combined.
         let home = crate::planner::named_lock::home(catalog)
             .filter(|home| !catalog.apart.contains_key(home));
         let shard = home.and_then(|home| Some(catalog.shards.get(&home)?.name.clone()));
@@ -132,7 +132,8 @@ fn kind(
         if or_replace {
             if filled::query(cursor).is_some() {
                 return Err(Refusal::not_supported(
-                    "OR REPLACE with a query would drop the table before the new one is filled",
+                    "CREATE OR REPLACE TABLE .. SELECT would drop the old table before filling \
+                     the new one",
                     "use DROP TABLE IF EXISTS and CREATE TABLE .. SELECT",
                 ));
             }
@@ -156,7 +157,7 @@ fn kind(
     if cursor.accept("DROP INDEX") {
         cursor.accept("IF EXISTS");
         let name = cursor.identifier().filter(|_| cursor.accept("ON"));
-        let name = name.ok_or_else(|| cursor.unexpected("an index's name and ON"))?;
+        let name = name.ok_or_else(|| cursor.unexpected("an index name and ON"))?;
         let table = cursor.table(database)?;
         let found = catalog.table(&table.database, &table.table);
         if found.is_some_and(|found| catalog.global_index(found, &name).is_some()) {
@@ -176,12 +177,12 @@ fn kind(
     }
     cursor.index += 1;
     Err(Refusal::not_supported(
-        format!("a schema change of {} is not known", cursor.shown()),
-        "see docs/sql-surface.md for the schema changes of this version",
+        format!("DDL on {} is not supported", cursor.shown()),
+        "see docs/reference/sql.md for the supported DDL statements",
     ))
 }
 
-/// What DROP TABLE names, to the statement's end; and whether it says IF EXISTS.
+/// Parses the rest of a DROP TABLE; returns the tables and whether it has IF EXISTS.
 fn dropped(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
@@ -228,7 +229,7 @@ fn of_database(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
 ) -> Result<Option<DdlKind>, Refusal> {
-    let wanted = "a database's name";
+    let wanted = "a database name";
     if cursor.accept_any(&["CREATE DATABASE", "CREATE SCHEMA"]) {
         let if_not_exists = cursor.accept("IF NOT EXISTS");
         let name = cursor.identifier().ok_or_else(|| cursor.unexpected(wanted))?;
@@ -260,7 +261,7 @@ fn create_table(
 ) -> Result<DdlKind, Refusal> {
     let if_not_exists = cursor.accept("IF NOT EXISTS");
     if or_replace && if_not_exists {
-        return Err(cursor.unexpected("a table's name: OR REPLACE makes it in any case"));
+        return Err(cursor.unexpected("either OR REPLACE or IF NOT EXISTS, not both,"));
     }
     let table = cursor.table(database)?;
     let mut like = None;
@@ -295,16 +296,16 @@ fn create_index(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<D
     if !cursor.accept("INDEX") {
         return Err(Refusal::not_supported(
             format!("CREATE {} is not known", cursor.shown().trim_matches('\'')),
-            "see docs/sql-surface.md for the schema changes of this version",
+            "see docs/reference/sql.md for the supported DDL statements",
         ));
     }
     cursor.accept("IF NOT EXISTS");
-    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("an index's name"))?;
+    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("an index name"))?;
     if cursor.accept_any(&["USING", "TYPE"]) {
         cursor.index += 1;
     }
     if !cursor.accept("ON") {
-        return Err(cursor.unexpected("ON and a table's name"));
+        return Err(cursor.unexpected("ON and a table name"));
     }
     let table = cursor.table(database)?;
     if let Some(columns) = global_columns(cursor)? {
@@ -313,7 +314,7 @@ fn create_index(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<D
     Ok(DdlKind::AlterTable { table, renamed: None })
 }
 
-/// The columns of `(a, b) GLOBAL`; None without that word.
+/// Parses the columns of `(a, b) GLOBAL`; None if GLOBAL is absent.
 fn global_columns(cursor: &mut Cursor<'_, '_>) -> Result<Option<Vec<String>>, Refusal> {
     let mut at = *cursor;
     if !at.skip_parentheses() || !at.accept("GLOBAL") {
@@ -323,13 +324,13 @@ fn global_columns(cursor: &mut Cursor<'_, '_>) -> Result<Option<Vec<String>>, Re
     cursor.accept_kind(TokenKind::LeftParen);
     let mut columns = Vec::new();
     loop {
-        let wanted = "a column's name: global indexes are of whole columns";
+        let wanted = "a column name (global indexes cover whole columns only)";
         columns.push(cursor.identifier().ok_or_else(|| cursor.unexpected(wanted))?);
         if cursor.accept_kind(TokenKind::RightParen) {
             break;
         }
         if !cursor.accept_kind(TokenKind::Comma) {
-            return Err(cursor.unexpected("a comma or the end of the columns"));
+            return Err(cursor.unexpected("',' or ')' after a column name"));
         }
     }
     Ok(Some(columns))
@@ -384,18 +385,18 @@ fn check_databases(kind: &DdlKind) -> Result<(), Refusal> {
     match names.iter().find(is_system) {
         None => Ok(()),
         Some(name) => Err(Refusal::not_supported(
-            format!("the database {name} belongs to the servers, and its schema is not changed"),
-            "use a database of your own",
+            format!("DDL is not allowed in the system database {name}"),
+            "use a user database",
         )),
     }
 }
 
-/// The text without the spans, each replaced by one space.
+/// Returns `sql` with each span in `cuts` replaced by one space.
 fn without(sql: &[u8], cuts: &[Span]) -> Vec<u8> {
     let mut text = Vec::with_capacity(sql.len());
     let mut at = 0;
     for cut in cuts {
-        // Two clauses may claim the comma between them.
+        // Two cuts may both include the comma between them.
         text.extend_from_slice(&sql[at..at.max(cut.start as usize)]);
         text.push(b' ');
         at = at.max(cut.end as usize);

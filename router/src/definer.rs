@@ -6,12 +6,12 @@ use crate::{
 };
 use shardline_model::definer::{Definer, SqlSecurity, is_backend_account};
 
-/// The words that name the kind of object.
+/// Keywords that name the object type.
 const KINDS: [&str; 4] = ["VIEW", "PROCEDURE", "FUNCTION", "TRIGGER"];
-/// Words that can only stand in a routine's body, after its characteristics.
+/// Keywords that appear only in a routine's body, after its characteristics.
 const BODY: [&str; 4] = ["BEGIN", "RETURN", "CREATE", "ALTER"];
 
-/// What a CREATE or ALTER statement says; None for a clause that it lacks.
+/// The security clauses of a CREATE or ALTER statement; None for an absent clause.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clauses {
     /// The account, without its host. None also for CURRENT_USER and for a backend account.
@@ -57,7 +57,7 @@ impl Clauses {
         }
     }
 
-    /// Fills in the defaults for a statement of `current_user`.
+    /// Fills in the defaults for a statement run by `current_user`.
     pub fn or_default(self, current_user: &str) -> Definer {
         Definer {
             account: self.account.unwrap_or_else(|| current_user.to_owned()),

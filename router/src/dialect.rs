@@ -1,6 +1,6 @@
-//! MySQL's and MariaDB's grammar for sqlparser: operator precedence as the servers have
-//! it, and prefixes and infixes that sqlparser lacks. Only expressions are touched here;
-//! what is taken out of the token stream before parsing is `parse`'s matter.
+//! The MySQL and MariaDB dialect for sqlparser: the servers' operator precedence, and the prefix
+//! and infix operators that sqlparser lacks. Only expressions are handled here; tokens that
+//! sqlparser cannot handle are removed before parsing.
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +16,7 @@ use std::any::TypeId;
 
 /// Binds tighter than every binary operator.
 const UNARY: u8 = 60;
-/// `:=` binds least.
+/// `:=` has the lowest precedence.
 const ASSIGN: u8 = 2;
 
 const RESERVED_FOR_TABLE_ALIAS: &[Keyword] =
@@ -45,9 +45,8 @@ impl Dialect for ServerDialect {
         ch == '`'
     }
 
-    /// Loosest first: `:=`, OR, XOR, AND, NOT, then comparisons and IS, then LIKE, IN
-    /// and BETWEEN (whose right side is tighter than a comparison's: `a = b LIKE c` is
-    /// `a = (b LIKE c)`), then the operators on bits and numbers.
+    /// From lowest to highest: `:=`, OR, XOR, AND, NOT, comparisons and IS, then LIKE, IN and
+    /// BETWEEN (so `a = b LIKE c` is `a = (b LIKE c)`), then bitwise and arithmetic operators.
     fn prec_value(&self, prec: Precedence) -> u8 {
         match prec {
             Precedence::Or => 5,
@@ -191,7 +190,8 @@ impl Dialect for ServerDialect {
     }
 }
 
-/// What stands behind MATCH. sqlparser knows searches for one value; any other is something unknown of what it searches for.
+/// Parses what follows MATCH. sqlparser accepts only a literal after AGAINST; any other search
+/// becomes an opaque operator applied to the search expression.
 fn search(parser: &mut Parser) -> Result<Expr, ParserError> {
     if let Some(known) = parser.maybe_parse(|parser| parser.parse_match_against())? {
         return Ok(known);
@@ -207,9 +207,8 @@ fn search(parser: &mut Parser) -> Result<Expr, ParserError> {
     Ok(Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr: Box::new(sought) })
 }
 
-/// Whether a literal or parameter comes next. sqlparser would come to the same, after it
-/// has tried to read a type's name and has written an error about it: a
-/// fifth of what a short statement takes to parse.
+/// Fast path: whether a literal or parameter comes next. sqlparser would first try a type name and
+/// format an error, which takes 20% of the time to parse a short statement.
 fn is_value(parser: &Parser) -> bool {
     matches!(
         parser.peek_token_ref().token,
@@ -220,7 +219,7 @@ fn is_value(parser: &Parser) -> bool {
     )
 }
 
-/// Keywords that start no expression and name no type, and that columns are named with.
+/// Keywords that are common column names and neither start an expression nor name a type.
 const PLAIN_KEYWORDS: &[Keyword] = &[
     Keyword::ACTION,
     Keyword::COMMENT,
@@ -233,8 +232,8 @@ const PLAIN_KEYWORDS: &[Keyword] = &[
     Keyword::VALUE,
 ];
 
-/// The name that comes next, when it is no keyword of expressions and neither a function's name nor an
-/// introducer: sqlparser would come to the same, by way of a type's name as well.
+/// Fast path: returns the next identifier unless it is an expression keyword, function name or
+/// introducer. sqlparser gives the same result, but only after trying a type name.
 fn plain_name(parser: &Parser) -> Option<Ident> {
     let next = parser.peek_token_ref();
     let Token::Word(word) = &next.token else { return None };

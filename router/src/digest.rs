@@ -1,42 +1,42 @@
-//! The digest: one pass over a statement that gives its normalised text, a fingerprint
-//! and its literals. Two texts with one normalised text have one plan: they differ in
-//! whitespace, comments and the values of literals only. Identifiers and keywords stay
-//! as written, since the servers compare table names byte by byte.
+//! Computes a statement's digest in one pass: its normalized text, fingerprint and literals.
+//! Statements with the same normalized text share a plan; they differ only in whitespace, comments
+//! and literal values. Identifiers and keywords keep their case, because the servers compare table
+//! names byte by byte.
 //!
-//! A literal becomes a mark of its kind (`?` for an integer, `'?'` for a string ...), a
-//! parameter becomes `?p`. Tokens are separated by one space, except around parentheses,
-//! commas and dots; whether a gap stood before `(` and around `.` is kept, because the
-//! server reads `count (x)` and `t .1` in another way than `count(x)` and `t.1`.
+//! A literal becomes a marker for its kind (`?` for an integer, `'?'` for a string, ...) and a
+//! parameter becomes `?p`. Tokens are separated by one space, except around parentheses, commas and
+//! dots. Whitespace before `(` and around `.` is preserved, because the server parses `count (x)`
+//! and `t .1` differently from `count(x)` and `t.1`.
 
 use crate::lexer::{LexError, LiteralKind, LiteralSpan, Scanner, Span, SqlMode, Token, TokenKind};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Literals beyond this many make a statement too long for one template.
+/// Maximum number of literals in one statement.
 pub const LITERALS_MAX: usize = 1 << 20;
 
-/// The result of a scan; its buffers are used again for the next statement.
+/// The result of a scan; its buffers are reused for the next statement.
 #[derive(Clone, Debug, Default)]
 pub struct Digest {
     /// A hash of `text`.
     pub fingerprint: u128,
-    /// The normalised text.
+    /// The normalized SQL text.
     pub text: Vec<u8>,
-    /// The literals, in the text's order.
+    /// The literals, in source order.
     pub literals: Vec<LiteralSpan>,
-    /// How many `?` there are.
+    /// Number of `?` parameters.
     pub parameters: usize,
 }
 
 impl Digest {
-    /// An empty one.
+    /// Creates an empty digest.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Scans `sql`. No allocation once the buffers are large enough.
+    /// Scans `sql`. Does not allocate once the buffers are large enough.
     ///
     /// # Errors
-    /// The text cannot be split into tokens; the digest is then of no use.
+    /// The text cannot be tokenized; the digest is then invalid.
     pub fn scan(&mut self, sql: &[u8], mode: SqlMode) -> Result<(), LexError> {
         self.text.clear();
         self.literals.clear();
@@ -127,7 +127,7 @@ impl Digest {
         Ok(())
     }
 
-    /// Whether a token is a further part of the string literal before it.
+    /// Whether a token continues the preceding string literal.
     fn continues(&self, previous: Token, kind: TokenKind) -> bool {
         kind == TokenKind::String
             && matches!(previous.kind, TokenKind::String | TokenKind::NationalString)

@@ -1,8 +1,8 @@
-//! Views, written out in the statements that name them: over several shards a view's rows are those of its tables,
-//! wherever they are, so a statement is planned with the view's SELECT in its place. Plain ones become part of the
-//! statement itself ([`merge`]), so that keys and conditions route as they do for tables; any other one becomes a derived table.
+//! View inlining. A view's rows live wherever its tables do, so a cross-shard statement is planned
+//! with the view's SELECT in its place. A simple view is merged into the statement, so that keys
+//! and conditions route as they do for tables; any other view becomes a derived table.
 //!
-//! Definitions are kept as the servers print them: with full names and an alias for each column.
+//! Definitions are stored as the servers print them: fully qualified, with every column aliased.
 
 mod change;
 mod definition;
@@ -36,38 +36,38 @@ use shardline_model::{
 use sqlparser::ast::Statement;
 use std::{ops::Range, sync::Arc};
 
-/// Most views inside of each other.
+/// Maximum nesting depth of views.
 const DEPTH_MAX: usize = 32;
-/// The longest statement with its views written out, in bytes.
+/// Maximum length of a statement after inlining, in bytes.
 const BYTES_MAX: usize = 1 << 20;
 
-/// How a statement is read.
+/// The context in which views are inlined.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading<'a> {
     /// The current database.
     pub database: Option<&'a str>,
-    /// How text is read.
+    /// The session's lexer settings.
     pub mode: SqlMode,
-    /// Whether it is in UTF-8, as definitions are.
+    /// Whether the statement is in UTF-8, like the stored definitions.
     pub utf8: bool,
-    /// The views.
+    /// The catalog that holds the view definitions.
     pub catalog: &'a Catalog,
 }
 
-/// A statement with its views written out. Its parameters are the same in number and order.
+/// Inlines the views of a statement. Its parameters keep their number and order.
 ///
 /// # Errors
-/// It changes rows through a view, is not understood, or becomes too long.
+/// The statement is an unsupported write through a view, cannot be parsed, or grows too long.
 pub fn views(sql: &[u8], reading: &Reading<'_>) -> Result<Vec<u8>, Refusal> {
     written_out(sql, reading, 0)?.ok_or_else(|| {
         Refusal::not_supported(
-            "a view stands where its SELECT cannot stand",
-            "name the view's tables in the statement",
+            "the view cannot be inlined at this position in the statement",
+            "query the view's base tables directly",
         )
     })
 }
 
-/// None when it names no view.
+/// Inlines views recursively; None if `sql` references no view.
 fn written_out(
     sql: &[u8],
     reading: &Reading<'_>,
@@ -79,7 +79,7 @@ fn written_out(
         refuse_invalid(&pieces, reading.catalog)?;
     }
     let parsed = match (0..pieces.len()).find_map(|index| parse::json_table(&pieces, index)) {
-        Some(_) => Err(parse::NotUnderstood { reason: "the statement has JSON_TABLE".into() }),
+        Some(_) => Err(parse::NotUnderstood { reason: "the statement uses JSON_TABLE".into() }),
         None => parse::parse(&pieces).map(|parsed| parsed.statement),
     };
     let found = match parsed.as_deref() {
@@ -96,8 +96,8 @@ fn written_out(
             let found = references_by_words(&pieces, reading.database, reading.catalog);
             found.filter(|_| is_query).ok_or_else(|| {
                 Refusal::not_supported(
-                    format!("{}, and it names a view", error.reason),
-                    "write it with simpler syntax, or name the view's tables",
+                    format!("{}, and it references a view", error.reason),
+                    "simplify the statement, or query the view's base tables directly",
                 )
             })?
         }
@@ -125,7 +125,7 @@ fn written_out(
     }
 }
 
-/// A view's SELECT, without views.
+/// Returns a view's SELECT with nested views inlined.
 fn select_of(view: &Table, reading: &Reading<'_>, depth: usize) -> Result<Vec<u8>, Refusal> {
     if depth == DEPTH_MAX {
         return Err(too_large());
@@ -133,7 +133,7 @@ fn select_of(view: &Table, reading: &Reading<'_>, depth: usize) -> Result<Vec<u8
     let select = definition::select(view.view.as_deref().unwrap_or_default());
     if !reading.utf8 && !select.is_ascii() {
         return Err(Refusal::not_supported(
-            format!("the view '{}' holds letters that are not ASCII", view.name),
+            format!("view '{}' contains non-ASCII characters", view.name),
             "SET NAMES utf8mb4 first",
         ));
     }
@@ -142,7 +142,7 @@ fn select_of(view: &Table, reading: &Reading<'_>, depth: usize) -> Result<Vec<u8
     Ok(written.unwrap_or_else(|| select.into_bytes()))
 }
 
-/// The views that a definition may name.
+/// Returns the views that a definition may reference.
 fn views_named<'c>(
     pieces: &Pieces<'_>,
     catalog: &'c Catalog,
@@ -153,7 +153,8 @@ fn views_named<'c>(
     })
 }
 
-/// Refuses a definition whose tables or columns are gone: a server then has an error about the view.
+/// Refuses a definition that uses a dropped table or column; a server then reports the invalid
+/// view.
 fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
     let mut tables =
         places::tables(pieces).into_iter().filter_map(|name| places::named(pieces, &name, None));
@@ -163,7 +164,7 @@ fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal>
             pieces.identifier(at + 4).filter(|name| !matches!(&**name, "row_start" | "row_end"))?;
         Some(column_index(catalog.table(&database, &name)?, &column).is_none())
     };
-    // MySQL writes a database in front of aliases too.
+    // MySQL also qualifies aliases with a database.
     let mut columns = (0..pieces.len()).filter(|at| {
         pieces.is(at + 1, TokenKind::Dot)
             && pieces.is(at + 3, TokenKind::Dot)
@@ -174,14 +175,14 @@ fn refuse_invalid(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal>
     }) || columns.any(|at| lacks_column(at) == Some(true))
     {
         return Err(Refusal::not_supported(
-            "a view reads a table or a column that is gone",
+            "a view references a table or column that does not exist",
             "ALTER VIEW",
         ));
     }
     Ok(())
 }
 
-/// Whether the name at this piece stands somewhere without a dot beside it.
+/// Whether the name at this piece also occurs somewhere without an adjacent dot.
 fn is_alias(pieces: &Pieces<'_>, name: usize) -> bool {
     (1..pieces.len()).any(|at| {
         pieces.text(at) == pieces.text(name)
@@ -190,7 +191,7 @@ fn is_alias(pieces: &Pieces<'_>, name: usize) -> bool {
     })
 }
 
-/// A view's SELECT with `FOR SYSTEM_TIME ..` behind each table that has none.
+/// Adds the `FOR SYSTEM_TIME ..` clause to each table of a view's SELECT that has none.
 fn in_the_past(select: &[u8], clause: &[u8]) -> Result<Vec<u8>, Refusal> {
     let pieces = Pieces::of(select, SqlMode::default())?;
     let tables = places::tables(&pieces).into_iter().filter(|name| name.len() > 1);
@@ -205,27 +206,27 @@ fn in_the_past(select: &[u8], clause: &[u8]) -> Result<Vec<u8>, Refusal> {
 
 fn too_large() -> Refusal {
     Refusal::not_supported(
-        format!("with its views written out, the statement is longer than {BYTES_MAX} bytes"),
-        "name the tables of views in views, or read some of them in statements of their own",
+        format!("the statement exceeds {BYTES_MAX} bytes after its views are inlined"),
+        "use base tables instead of nested views, or query some views in separate statements",
     )
 }
 
-/// What a client is told whose change does not go through a view.
+/// Builds the error for an unsupported write through a view.
 fn refuse_change(pieces: &Pieces<'_>, target: &Target) -> Refusal {
     let name = pieces.sql.get(pieces.start_of(target.name.start)..pieces.end_of(target.name.end));
     Refusal::not_supported(
         format!(
-            "'{}.{}' is a view, and such a change does not go through views over several shards",
+            "'{}.{}' is a view, and this kind of cross-shard write through a view is not supported",
             target.view.database, target.view.name
         ),
         format!(
-            "change the rows of its table; SHOW CREATE VIEW {} names it",
+            "write to the base table instead; SHOW CREATE VIEW {} shows it",
             String::from_utf8_lossy(name.unwrap_or_default())
         ),
     )
 }
 
-/// Each view as a derived table under its name.
+/// Replaces each view with a derived table of the same name.
 fn derived(
     pieces: &Pieces<'_>,
     statement: Option<&Statement>,
@@ -249,20 +250,20 @@ fn derived(
             text,
         });
     }
-    // Two references may have asked for the same.
+    // Two references may produce the same edit.
     edits.sort_by_key(|edit| (edit.pieces.start, edit.pieces.end));
     edits.dedup_by_key(|edit| (edit.pieces.start, edit.pieces.end));
     Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len())
 }
 
-/// Select items without an alias are called by their text, which changes with the views in it.
+/// Aliases the unaliased select items that contain a view, to preserve their column names.
 fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>, found: &[Reference]) -> Vec<Edit> {
     let changed = |range: &&Range<usize>| found.iter().any(|one| range.contains(&one.name.start));
     let items = naming::nameless(pieces, statement);
     items.iter().filter(changed).map(|range| alias(pieces, range)).collect()
 }
 
-/// Columns named `database.view.column` lose the database: a derived table is in none.
+/// Strips the database from `database.view.column`, since a derived table has no database.
 fn without_database(pieces: &Pieces<'_>, reference: &Reference) -> Vec<Edit> {
     let is = |index: usize, name: &str| pieces.identifier(index).is_some_and(|found| found == name);
     let qualified = |index: &usize| {

@@ -1,5 +1,5 @@
-//! The stable text form of plans, which EXPLAIN SHARDING and the golden tests print: one
-//! line that says what is done, then indented lines with the parts.
+//! The stable text form of plans, printed by EXPLAIN SHARDING and the golden tests: a summary line
+//! followed by indented details.
 
 use crate::plan::{
     Affected, Among, BitFold, ColumnRef, Compute, Ddl, InsertId, Merge, MergeFunction, OrderKey,
@@ -9,10 +9,10 @@ use crate::plan::{
 use shardline_model::{catalog::Catalog, id::ShardId};
 use std::fmt::{self, Display, Formatter};
 
-/// What a shard is called.
+/// Maps a shard id to its display name.
 type Names<'a> = &'a dyn Fn(ShardId) -> String;
 
-/// Shows shards by their ids, for lack of a catalog.
+/// Prints shard ids, since no catalog is available.
 impl Display for Plan {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         self.explain(f, &|shard| shard.to_string())
@@ -20,7 +20,7 @@ impl Display for Plan {
 }
 
 impl Plan {
-    /// The text form, with the names that the shards have in `catalog`.
+    /// Renders the plan with the shard names from `catalog`.
     pub fn describe(&self, catalog: &Catalog) -> String {
         let name = |id: ShardId| match catalog.shards.get(&id) {
             Some(shard) => shard.name.clone(),
@@ -294,7 +294,7 @@ fn parts(f: &mut Formatter<'_>, name: Names<'_>, parts: &[ShardStatement]) -> fm
     Ok(())
 }
 
-/// The traits that are not plain from the statement itself.
+/// Prints the traits that are not obvious from the statement itself.
 fn traits(f: &mut Formatter<'_>, traits: Traits) -> fmt::Result {
     let words = [
         (traits.writes, "writes"),

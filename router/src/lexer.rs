@@ -1,6 +1,6 @@
-//! The tokenizer: SQL bytes to tokens with byte spans. It reads text as the server's own
-//! lexer does (sql_mode, executable comments, raw bytes that are not UTF-8), because all
-//! that follows trusts its spans. It builds no tree and knows no grammar.
+//! The tokenizer: converts SQL bytes to tokens with byte spans. It must match the server's lexer
+//! (sql_mode, executable comments, non-UTF-8 bytes), because every later stage relies on its spans.
+//! It builds no tree and has no grammar.
 
 pub mod charset;
 pub mod literal;
@@ -15,35 +15,34 @@ pub use mode::{SqlMode, SqlModeError};
 pub(crate) use scanner::Scanner;
 pub use token::{Comment, CommentKind, Span, Token, TokenKind, Tokens};
 
-/// The longest statement text that is read at all; `max_allowed_packet` is smaller.
+/// Maximum statement length in bytes; `max_allowed_packet` is smaller.
 pub const SQL_BYTES_MAX: usize = 1 << 30;
 
-/// Why a text is no sequence of tokens. The server would refuse it as well, or this
-/// lexer cannot tell how the server would read it.
+/// Why a text cannot be tokenized: the server would reject it too, or its reading is uncertain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LexError {
-    /// A string, quoted identifier or comment has no end.
-    #[error("{what} that starts at byte {at} does not end")]
+    /// An unterminated string, quoted identifier or comment.
+    #[error("unterminated {what} at byte {at}")]
     Unterminated {
-        /// What was left open.
+        /// The kind of construct, for the message.
         what: &'static str,
-        /// Where it starts.
+        /// Byte offset of its start.
         at: usize,
     },
     /// A byte that starts no token.
     #[error("unexpected byte 0x{byte:02x} at byte {at}")]
     UnexpectedByte {
-        /// The byte.
+        /// The offending byte.
         byte: u8,
-        /// Where.
+        /// Byte offset in the text.
         at: usize,
     },
     /// `x'..'` or `b'..'` with wrong digits, or `1.5e` without an exponent.
     #[error("malformed {what} at byte {at}")]
     Malformed {
-        /// What it looks like.
+        /// The kind of token, for the message.
         what: &'static str,
-        /// Where it starts.
+        /// Byte offset of its start.
         at: usize,
     },
     /// More than [`SQL_BYTES_MAX`] bytes.
@@ -56,8 +55,7 @@ pub enum LexError {
 pub struct Lexer;
 
 impl Lexer {
-    /// Splits `sql` into tokens. Whitespace and comments lie between the tokens;
-    /// comments are listed apart.
+    /// Splits `sql` into tokens. Whitespace is skipped; comments are listed separately.
     pub fn tokenize(sql: &[u8], mode: SqlMode) -> Result<Tokens<'_>, LexError> {
         let mut scanner = Scanner::new(sql, mode)?;
         let mut tokens = Vec::with_capacity(sql.len() / 5 + 4);

@@ -1,4 +1,4 @@
-//! Pure and synchronous: SQL text to digest, to statement, to plan. No I/O.
+//! Turns SQL text into a digest, a parsed statement and a plan. Synchronous, with no I/O.
 
 mod bind;
 pub mod cache;

@@ -1,5 +1,5 @@
-//! LOAD DATA LOCAL INFILE: which shard a line of the client's file belongs to. The lines go there as they
-//! are, so that the servers read them as they always do; only ids of the cluster's sequence are written into them.
+//! Routes the lines of a LOAD DATA LOCAL INFILE to shards. Lines are forwarded unchanged, so the
+//! servers parse them as usual; only ids from the cluster's sequence are inserted.
 
 mod lines;
 
@@ -16,44 +16,44 @@ use shardline_model::{
 };
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
-/// What the lines of a file become.
+/// How the lines of one LOAD DATA file are routed and rewritten.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Load {
-    /// The file, as the client named it.
+    /// The file name as the client gave it.
     pub file: Vec<u8>,
-    /// How it is written.
+    /// The FIELDS and LINES format.
     pub format: Format,
-    /// Lines that are left out at its start.
+    /// Number of leading lines to skip (IGNORE n LINES).
     pub skipped: u64,
     /// Fields are read into user variables.
     pub assigns_variables: bool,
-    /// How lines become rows of an INSERT, where the shards cannot take them as they are.
+    /// Set if lines must be converted to INSERT rows because shards cannot load them directly.
     pub rows: Option<LoadRows>,
-    /// Where the rows of a sharded table belong.
+    /// Routing information; None unless the table is sharded.
     pub(crate) home: Option<Home>,
     /// The AUTO_INCREMENT column, when the cluster's sequence fills it.
     pub(crate) ids: Option<Ids>,
 }
 
-/// How lines become rows of an INSERT.
+/// Converts lines to the rows of an INSERT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoadRows {
-    /// It up to the first row.
+    /// The statement text before the first row.
     pub(crate) head: String,
-    /// The columns that are filled.
+    /// Number of columns to fill.
     pub(crate) columns: usize,
-    /// The character set of the file; None when that is the database's concern.
+    /// The file's character set; None means the database default.
     pub charset: Option<String>,
 }
 
 impl LoadRows {
-    /// Whether rows that are there already give way.
+    /// Whether existing rows are replaced.
     pub fn replaces(&self) -> bool {
         self.head.starts_with("REPLACE")
     }
 
-    /// Appends a line to a statement, which may be empty. False: the line has fewer fields than there are columns, and the
-    /// rest have their defaults.
+    /// Appends a line to `sql`, starting the statement if it is empty. Returns false if the line
+    /// has too few fields; the remaining columns then get their defaults.
     pub fn write(&self, line: &Line<'_>, charset: &str, sql: &mut Vec<u8>) -> bool {
         sql.extend_from_slice(if sql.is_empty() { self.head.as_bytes() } else { b"," });
         let mut whole = true;
@@ -77,15 +77,15 @@ impl LoadRows {
     }
 }
 
-/// Where the rows of a sharded table belong.
+/// Routing information for a sharded table.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Home {
     pub(crate) table: Arc<Table>,
     pub(crate) group: Arc<ColocationGroup>,
     pub(crate) key: Vec<KeyColumn>,
-    /// The types of those columns.
+    /// The types of the shard key columns.
     pub(crate) types: Vec<KeyType>,
-    /// The file's character set; None when it is the database's.
+    /// The file's character set; None means the database default.
     pub(crate) charset: Option<String>,
 }
 
@@ -96,13 +96,13 @@ pub(crate) struct KeyColumn {
     pub(crate) source: KeySource,
 }
 
-/// Where its values come from.
+/// The source of a shard key column's values.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum KeySource {
     Field(usize),
-    /// The column is not among those that are loaded.
+    /// The column is not loaded and takes this default.
     Default(KeyPart),
-    /// The cluster's sequence, or the file.
+    /// The AUTO_INCREMENT id, generated or from the file.
     Id,
 }
 
@@ -111,19 +111,19 @@ pub(crate) enum KeySource {
 pub(crate) struct Ids {
     pub(crate) table: TableId,
     pub(crate) column: String,
-    /// None when it is not among those that are loaded.
+    /// The column's field index; None if the column is not loaded.
     pub(crate) field: Option<usize>,
-    /// Only the sequence may fill it.
+    /// Explicit values are refused.
     pub(crate) only_generated: bool,
     pub(crate) mode: SqlMode,
 }
 
-/// Where a line goes.
+/// The routing result for one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// Its shard.
+    /// The destination.
     pub owner: LineOwner,
-    /// Its id.
+    /// The line's AUTO_INCREMENT value.
     pub id: LineId,
 }
 
@@ -134,16 +134,16 @@ pub enum LineOwner {
     All,
     /// This shard.
     Shard(ShardId),
-    /// Only a server knows what this shard key is stored as. The values are in SQL, with commas.
+    /// A server must convert the shard key first. Holds its values as a comma-separated SQL list.
     AskServer(String),
 }
 
-/// The statements with which a server computes the shards of lines, in a temporary table.
+/// Statements that let a server compute the shard of each line, using a temporary table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnerQueries {
     /// Creates the table.
     pub create: String,
-    /// Is followed by `(number, key values)` for each line. It converts values as LOAD DATA LOCAL does.
+    /// Prefix for one `(number, key values)` per line. Converts values as LOAD DATA LOCAL does.
     pub insert: String,
     /// Returns each line's shard number in the order of the lines, or -1 if it has no shard.
     pub select: String,
@@ -153,35 +153,34 @@ pub struct OwnerQueries {
     pub table: String,
 }
 
-/// What the AUTO_INCREMENT column of a line gets.
+/// The AUTO_INCREMENT value of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineId {
-    /// Nothing that concerns the cluster.
+    /// The cluster's sequence is not involved.
     None,
-    /// This number, which is written into the line.
+    /// A generated id, which is written into the line.
     Generated(u64),
-    /// What the line says: the sequence must go on after it.
+    /// An id from the file; the sequence must advance past it.
     Explicit(u64),
 }
 
-/// Why a line is not placed.
+/// Why a line could not be routed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Unplaced {
-    /// It needs a number of this table's sequence.
+    /// The line needs an id from this table's sequence.
     NeedsId(TableId),
-    /// It cannot be loaded.
+    /// The line cannot be loaded.
     Refused(Refusal),
 }
 
-/// Whether a server reads every UTF-8 character of a file in this character set as what it is. It cuts texts
-/// at characters of four bytes in utf8mb3, and takes bytes as they are in binary.
+/// Whether a server reads all UTF-8 text unchanged in this character set. utf8mb3 truncates at
+/// 4-byte characters, and binary does not decode at all.
 fn is_utf8(charset: &str) -> bool {
     charset.eq_ignore_ascii_case("utf8mb4")
 }
 
 impl Load {
-    /// Whether the database's character set matters: the statement names none, and the table is
-    /// sharded.
+    /// Whether the database's character set is needed: the table is sharded and none is given.
     pub fn asks_for_charset(&self) -> bool {
         self.home.as_ref().is_some_and(|home| home.charset.is_none())
     }
@@ -208,13 +207,13 @@ impl Load {
         })
     }
 
-    /// The table's sequence; None when the cluster gives its rows no ids.
+    /// Returns the table's sequence; None if the cluster generates no ids for it.
     pub fn sequence(&self) -> Option<TableId> {
         self.ids.as_ref().map(|ids| ids.table)
     }
 
-    /// Where a line goes; `ids` are numbers of the table's sequence, of which it may take the first. `charset` is
-    /// the file's where the statement names none.
+    /// Routes a line, taking the first of `ids` if it needs one. `charset` is the file's character
+    /// set if the statement names none.
     ///
     /// # Errors
     /// [`Unplaced`].
@@ -238,7 +237,7 @@ impl Load {
         Ok(Placed { owner, id })
     }
 
-    /// Appends a line as its shard is to read it.
+    /// Appends the line as it is sent to its shard, with any generated id.
     pub fn write(&self, line: &Line<'_>, id: LineId, text: &mut Vec<u8>) {
         match (id, self.ids.as_ref().and_then(|ids| ids.field)) {
             (LineId::Generated(id), Some(field)) => line.copy_with(field, id, text),
@@ -262,7 +261,7 @@ impl Ids {
                         "line {} has no value for AUTO_INCREMENT column '{column}'",
                         line.number
                     ),
-                    "name only columns that every line has",
+                    "list only columns that every line has",
                 );
             }
             Some(Some(Value::Text(text))) => {
@@ -278,7 +277,7 @@ impl Ids {
                                 "the value of AUTO_INCREMENT column '{column}' in line {} is not a plain number",
                                 line.number
                             ),
-                            "write a number, or \\N for a new one",
+                            "use an unsigned integer, or \\N to generate an id",
                         );
                     }
                 }
@@ -287,11 +286,11 @@ impl Ids {
         match explicit {
             Some(_) if self.only_generated => refuse(
                 format!(
-                    "line {} has an explicit value for '{column}', whose uniqueness over the shards only the \
-                     cluster's sequence keeps",
+                    "line {} has an explicit value for '{column}'; only generated ids are \
+                     guaranteed unique across shards",
                     line.number
                 ),
-                "leave the column out, or SET shardline_allow_explicit_ids = 1 and vouch for unique values",
+                "omit the column, or SET shardline_allow_explicit_ids = 1 if the values are unique",
             ),
             Some(number) => Ok(LineId::Explicit(number)),
             None if ids.is_empty() => Err(Unplaced::NeedsId(self.table)),
@@ -378,7 +377,7 @@ impl KeyColumn {
                 "cannot determine the shard of line {}: shard key column '{}' {problem}",
                 line.number, self.name
             ),
-            "correct the line, or name the file's character set with CHARACTER SET",
+            "correct the line, or specify the file's encoding with CHARACTER SET",
         ))
     }
 }

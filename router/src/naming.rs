@@ -1,4 +1,4 @@
-//! A select item without an alias is called by its text. Where that changes, it gets the old one as an alias.
+//! Preserves result column names: a rewritten select item gets its original text as an alias.
 
 use crate::{
     lexer::SqlMode,
@@ -10,7 +10,7 @@ use crate::{
 use sqlparser::ast::{Select, SelectItem, Statement, Visitor};
 use std::ops::{ControlFlow, Range};
 
-/// A statement with other texts for ranges of its bytes, which do not overlap. Its columns keep their names.
+/// Replaces non-overlapping byte ranges of a statement, preserving its result column names.
 pub fn replaced(sql: &[u8], mode: SqlMode, mut edits: Vec<(Range<usize>, Vec<u8>)>) -> Vec<u8> {
     if !edits.is_empty()
         && let Ok(pieces) = Pieces::of(sql, mode)
@@ -34,11 +34,11 @@ pub fn replaced(sql: &[u8], mode: SqlMode, mut edits: Vec<(Range<usize>, Vec<u8>
     text
 }
 
-/// Such items of all SELECTs of a query; of other statements those that words tell.
+/// Returns the unaliased select items: from the tree for a query, else from the tokens.
 pub(crate) fn nameless(pieces: &Pieces<'_>, statement: Option<&Statement>) -> Vec<Range<usize>> {
     let Some(Statement::Query(query)) = statement else { return shape::unnamed(pieces) };
     let mut finder = Finder { pieces, found: Vec::new() };
-    // It never breaks off.
+    // This visitor never breaks.
     let _ = query.walk(&mut finder);
     finder.found
 }

@@ -1,5 +1,5 @@
-//! `INSERT .. VALUES (NEXTVAL(s), ..)`: the numbers are taken first and written into the statement, which is then routed
-//! by them as any other.
+//! Routes `INSERT .. VALUES (NEXTVAL(s), ..)` by fetching the sequence values first and
+//! substituting them into the statement.
 
 use crate::{
     lexer::SqlMode,
@@ -9,20 +9,20 @@ use crate::{
 };
 use std::ops::Range;
 
-/// Most numbers that one query takes, as its columns.
+/// Maximum number of sequence values fetched by one query, one per column.
 const NUMBERS_MAX: usize = 1_000;
 
-/// The calls of sequences in an INSERT.
+/// The sequence calls in an INSERT.
 #[derive(Debug)]
 pub struct Numbers<'a> {
     sql: &'a [u8],
     mode: SqlMode,
-    /// Their bytes.
+    /// The byte range of each call.
     calls: Vec<Range<usize>>,
 }
 
 impl<'a> Numbers<'a> {
-    /// None unless each call takes the next number and is a whole value of a row, so that a server would make it once.
+    /// Finds the calls. None unless each is a NEXTVAL forming a whole value, so it runs once.
     pub fn of(sql: &'a [u8], mode: SqlMode) -> Option<Self> {
         let pieces = Pieces::of(sql, mode).ok()?;
         let inserts = pieces.is_any_word(0, &["INSERT", "REPLACE"]);
@@ -37,13 +37,13 @@ impl<'a> Numbers<'a> {
         (1..=NUMBERS_MAX).contains(&calls.len()).then_some(Self { sql, mode, calls })
     }
 
-    /// What takes them all, as one row.
+    /// Returns a query that fetches all the values as one row.
     pub fn query(&self) -> Vec<u8> {
         let calls: Vec<_> = self.calls.iter().map(|call| &self.sql[call.clone()]).collect();
         [b"SELECT ".as_slice(), &calls.join(&b',')].concat()
     }
 
-    /// The statement with that row's values. Its parameters are the same.
+    /// Returns the statement with the fetched values substituted. Parameters are unchanged.
     pub fn written<'n>(&self, row: impl Iterator<Item = &'n [u8]>) -> Vec<u8> {
         naming::replaced(
             self.sql,

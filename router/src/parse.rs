@@ -1,8 +1,7 @@
-//! From our tokens to sqlparser's tree. The tree is only looked at: a location's column
-//! in it is the index of one of our pieces (plus one), which has the byte span.
+//! Parses tokens into a sqlparser tree. The tree is only inspected, never printed. The column of
+//! each location in it is a piece index plus one, which leads back to the byte span.
 //!
-//! What sqlparser would misread is replaced or taken out before it sees it; what cannot
-//! be made right is "not understood".
+//! Syntax that sqlparser would misread is replaced or removed first; the rest is [`NotUnderstood`].
 
 mod arguments;
 mod size;
@@ -20,17 +19,17 @@ use std::ops::Range;
 pub(crate) use crate::pieces::Pieces;
 pub use size::STACK_BYTES;
 
-/// What a statement is not: analysed. It may still be right on a server.
+/// The statement could not be analyzed. It may still be valid on a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NotUnderstood {
-    /// What was met.
+    /// The cause, for error messages.
     pub(crate) reason: String,
 }
 
-/// A statement that sqlparser understood.
+/// A successfully parsed statement.
 #[derive(Debug)]
 pub(crate) struct Parsed {
-    /// In a box, since it is some kilobytes large and is handed on.
+    /// Boxed, because it is several kilobytes and is passed around.
     pub(crate) statement: Box<Statement>,
 }
 
@@ -44,7 +43,7 @@ pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, NotUnderstood> {
         .with_recursion_limit(size::NESTING_MAX * 4)
         .with_tokens_with_locations(tokens);
     let statement = if pieces.is_word(0, "SELECT") {
-        // What parse_statement does, without the copies of a Statement from hand to hand.
+        // Equivalent to parse_statement, but avoids copying the Statement between calls.
         parser.parse_query().map(|query| Box::new(Statement::Query(query)))
     } else {
         parser.parse_statement().map(Box::new)
@@ -57,7 +56,7 @@ pub(crate) fn parse(pieces: &Pieces<'_>) -> Result<Parsed, NotUnderstood> {
     Ok(Parsed { statement })
 }
 
-/// The piece at which a node of the tree starts.
+/// Returns the piece at which a tree node starts.
 pub(crate) fn piece_of(span: &TreeSpan) -> Option<usize> {
     usize::try_from(span.start.column).ok()?.checked_sub(1)
 }
@@ -66,11 +65,11 @@ fn near(pieces: &Pieces<'_>, at: usize) -> String {
     let start = pieces.start_of(at);
     let end = (start + 40).min(pieces.sql.len());
     let text = String::from_utf8_lossy(pieces.sql.get(start..end).unwrap_or_default());
-    format!("the statement is not understood near '{text}' at byte {start}")
+    format!("cannot parse the statement near '{text}' at byte {start}")
 }
 
 fn not_understood(pieces: &Pieces<'_>, error: &sqlparser::parser::ParserError) -> NotUnderstood {
-    // The parser writes "... at Line: 1, Column: N": N is one of our pieces.
+    // The parser reports "... at Line: 1, Column: N", where N identifies a piece.
     let text = error.to_string();
     let at = text
         .rsplit_once("Column: ")
@@ -118,9 +117,9 @@ fn tree_tokens(pieces: &Pieces<'_>) -> Result<Vec<TokenWithSpan>, NotUnderstood>
     Ok(tokens)
 }
 
-/// What sqlparser sees in the place of something that it does not know, and where that ends.
+/// Returns substitute tokens for syntax that sqlparser lacks, and the piece after that syntax.
 fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
-    // A value that is not known, as that of a variable.
+    // An opaque value, like a variable.
     let unknown = || Token::make_word("@", Some('`'));
     let piece = pieces.get(index)?;
     if piece.marks.intersects(Marks::CALL) {
@@ -142,25 +141,26 @@ fn stand_in(pieces: &Pieces<'_>, index: usize) -> Option<(Vec<Token>, usize)> {
         return Some((vec![Token::make_keyword("REGEXP")], index + 2));
     }
     if pieces.is_word(index, "INTERVAL") && pieces.is(index + 1, TokenKind::LeftParen) {
-        // With several values it is a function.
+        // With several arguments, INTERVAL is a function.
         let inside = index + 2..pieces.behind_parenthesis(index + 1) - 1;
         let name = Token::make_word("INTERVAL", Some('`'));
         return (pieces.split_commas(inside).len() > 1).then(|| (vec![name], index + 1));
     }
-    // A derived table of which nothing is known.
+    // JSON_TABLE becomes an opaque derived table.
     let end = json_table(pieces, index)?;
     let [select, null] = ["SELECT", "NULL"].map(Token::make_keyword);
     let hides_tables = (index..end).any(|at| pieces.is_any_word(at, &["SELECT", "TABLE"]));
     (!hides_tables).then(|| (vec![Token::LParen, select, null, Token::RParen], end))
 }
 
-/// Where a JSON_TABLE(..) ends that begins there. The tree does not have the columns that it names.
+/// Returns the end of a JSON_TABLE(..) that starts at `index`. The tree omits its column
+/// references.
 pub(crate) fn json_table(pieces: &Pieces<'_>, index: usize) -> Option<usize> {
     let begins = pieces.is_word(index, "JSON_TABLE") && pieces.is(index + 1, TokenKind::LeftParen);
     begins.then(|| pieces.behind_parenthesis(index + 1).min(pieces.len()))
 }
 
-/// sqlparser wants the RETURNING of a DELETE before ORDER BY and LIMIT.
+/// Moves a DELETE's RETURNING before ORDER BY and LIMIT, where sqlparser expects it.
 fn returning_first(pieces: &Pieces<'_>, tokens: &mut [TokenWithSpan]) {
     let (mut depth, mut order) = (0, None);
     for place in 0..tokens.len() {
@@ -182,7 +182,7 @@ fn returning_first(pieces: &Pieces<'_>, tokens: &mut [TokenWithSpan]) {
 /// Finds commas that join tables where sqlparser expects none: `UPDATE a, b` and
 /// `a LEFT JOIN (b, c)`.
 struct JoinLists {
-    /// For each open parenthesis, and the statement itself, whether commas join.
+    /// Whether commas are joins, for the statement and for each open parenthesis.
     open: SmallVec<[bool; 16]>,
 }
 
@@ -213,7 +213,7 @@ impl JoinLists {
     }
 }
 
-/// Words that sqlparser takes for the keywords of other servers.
+/// Words that sqlparser treats as keywords of other SQL dialects.
 const NOT_KEYWORDS: &[&str] = &[
     "ILIKE",
     "SIMILAR",
@@ -267,7 +267,7 @@ const NOT_KEYWORDS: &[&str] = &[
     "EMPTY",
 ];
 
-/// Units of INTERVAL and EXTRACT of two parts.
+/// Two-part units of INTERVAL and EXTRACT.
 const COMPOUND_UNITS: &[&str] = &[
     "YEAR_MONTH",
     "DAY_HOUR",
@@ -282,10 +282,10 @@ const COMPOUND_UNITS: &[&str] = &[
     "SECOND_MICROSECOND",
 ];
 
-/// Where TRIM() cuts.
+/// The side keywords of TRIM().
 const SIDES: &[&str] = &["BOTH", "LEADING", "TRAILING"];
 
-/// Words that sqlparser must see as others.
+/// Words that are replaced before sqlparser sees them.
 pub(crate) const RENAMED_WORDS: &[&[&str]] =
     &[&["MOD", "DISTINCTROW", "SOUNDS", "INTERVAL"], COMPOUND_UNITS, NOT_KEYWORDS, SIDES];
 
@@ -372,8 +372,8 @@ fn word(pieces: &Pieces<'_>, index: usize) -> Option<Token> {
     Some(Token::make_word(text, None))
 }
 
-/// Whether a keyword can be no name, so that sqlparser needs no text with it: the most
-/// frequent ones, whose texts would be copied several times.
+/// Whether a keyword is reserved, so that sqlparser does not need its text. Lists only the most
+/// frequent ones, to avoid copying their text several times.
 fn is_reserved(keyword: Keyword) -> bool {
     use Keyword::{AND, BETWEEN, BY, DELETE, FROM, GROUP, IN, INTO, LIMIT, NOT, OR, ORDER};
     use Keyword::{SELECT, UPDATE, WHERE};
@@ -408,7 +408,7 @@ fn ends_operand(pieces: &Pieces<'_>, index: usize) -> bool {
     }
 }
 
-/// Modifiers behind a statement's verb that change no rows' place.
+/// Statement modifiers that do not affect routing.
 const MODIFIERS: &[&str] = &[
     "HIGH_PRIORITY",
     "LOW_PRIORITY",
@@ -424,11 +424,11 @@ const MODIFIERS: &[&str] = &[
     "SQL_CALC_FOUND_ROWS",
 ];
 
-/// Words with which something starts that sqlparser must not see.
+/// Words that start syntax which is hidden from sqlparser.
 pub(crate) const SKIPPED_WORDS: &[&[&str]] =
     &[MODIFIERS, arguments::FUNCTIONS, &["LOCK", "FOR", "CHARACTER", "CHARSET", "INTO"]];
 
-/// How many pieces from `index` sqlparser must not see: modifiers, locking clauses, FOR SYSTEM_TIME, INTO.
+/// Counts the pieces at `index` to hide: modifiers, locking clauses, FOR SYSTEM_TIME and INTO.
 fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     if pieces.is(index, TokenKind::Dot) && is_all_of_deleted(pieces, index) {
         return 2;
@@ -464,7 +464,7 @@ fn skipped(pieces: &Pieces<'_>, index: usize) -> usize {
     into_variables(pieces, index)
 }
 
-/// `DELETE t.*, u.* FROM ..` says no more than without its stars.
+/// Whether this is the redundant `.*` in `DELETE t.*, u.* FROM ..`.
 fn is_all_of_deleted(pieces: &Pieces<'_>, index: usize) -> bool {
     pieces.is(index + 1, TokenKind::Star)
         && pieces.is_word(0, "DELETE")
@@ -477,7 +477,7 @@ fn is_quantifier(pieces: &Pieces<'_>, index: usize) -> bool {
     pieces.is_any_word(index, &["ALL", "DISTINCT", "DISTINCTROW"])
 }
 
-/// How many pieces `LOCK IN SHARE MODE`, `FOR UPDATE` or `FOR SHARE` has from `index`.
+/// Returns the length in pieces of `LOCK IN SHARE MODE`, `FOR UPDATE` or `FOR SHARE` at `index`.
 pub(crate) fn locking_clause(pieces: &Pieces<'_>, index: usize) -> usize {
     if !pieces.is_marked(index, Marks::SKIPPED) {
         return 0;
@@ -506,7 +506,7 @@ pub(crate) fn locking_clause(pieces: &Pieces<'_>, index: usize) -> usize {
     end.min(pieces.len()) - index
 }
 
-/// How many pieces `INTO @a, @b` has from `index`.
+/// Returns the length in pieces of `INTO @a, @b` at `index`.
 pub(crate) fn into_variables(pieces: &Pieces<'_>, index: usize) -> usize {
     if !pieces.is_word(index, "INTO") || !pieces.is(index + 1, TokenKind::UserVariable) {
         return 0;

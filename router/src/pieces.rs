@@ -1,5 +1,5 @@
-//! A statement as pieces: tokens, except that a literal of several tokens is one piece.
-//! Texts of one fingerprint have the same pieces, so places in a plan are piece numbers.
+//! A statement as a list of pieces: tokens, except that a multi-token literal is one piece. Texts
+//! with the same fingerprint have the same pieces, so templates store piece indexes.
 
 use crate::{
     lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
@@ -9,23 +9,21 @@ use smallvec::SmallVec;
 use sqlparser::keywords::Keyword;
 use std::{borrow::Cow, ops::Range};
 
-/// A token, or a whole literal of several tokens (`_utf8mb4'a' 'b'`): texts of one
-/// fingerprint have the same pieces.
+/// A token, or a whole multi-token literal such as `_utf8mb4'a' 'b'`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Piece {
     pub(crate) kind: TokenKind,
     pub(crate) span: Span,
-    /// The literal's or parameter's number. For `(`, the piece after its `)`, or 0 if it has none.
+    /// The literal or parameter index. For `(`, the piece after its `)`, or 0 if it has none.
     pub(crate) ordinal: u32,
-    /// Whether whitespace or a comment stands before it.
+    /// Whether whitespace or a comment precedes the piece.
     pub(crate) gap: bool,
-    /// What a word may be.
+    /// The word's classification flags.
     pub(crate) marks: Marks,
-    /// What sqlparser calls a word.
+    /// The word's sqlparser keyword.
     pub(crate) keyword: Keyword,
 }
 
-/// A statement as pieces.
 #[derive(Clone, Debug)]
 pub(crate) struct Pieces<'a> {
     pub(crate) sql: &'a [u8],
@@ -33,12 +31,12 @@ pub(crate) struct Pieces<'a> {
     list: Vec<Piece>,
     pub(crate) literals: usize,
     pub(crate) parameters: usize,
-    /// The marks of all pieces.
+    /// The union of all pieces' marks.
     marks: Marks,
 }
 
 impl<'a> Pieces<'a> {
-    /// Tokenises `sql` again, as the digest did.
+    /// Tokenizes `sql` exactly as the digest scan does.
     pub(crate) fn of(sql: &'a [u8], mode: SqlMode) -> Result<Self, crate::lexer::LexError> {
         Ok(Self::from_tokens(&Lexer::tokenize(sql, mode)?))
     }
@@ -123,7 +121,7 @@ impl<'a> Pieces<'a> {
         self.list.get(index).is_some_and(|piece| piece.marks.intersects(marks))
     }
 
-    /// Whether any piece is.
+    /// Whether any piece has one of these marks.
     pub(crate) fn has_marked(&self, marks: Marks) -> bool {
         self.marks.intersects(marks)
     }
@@ -132,7 +130,7 @@ impl<'a> Pieces<'a> {
         self.list.get(index).map_or(&[], |piece| piece.span.of(self.sql))
     }
 
-    /// Whether piece `index` is this unquoted word, and not a name behind a dot.
+    /// Whether piece `index` is this unquoted word and does not follow a dot.
     pub(crate) fn is_word(&self, index: usize, word: &str) -> bool {
         self.is(index, TokenKind::Word)
             && self.text(index).eq_ignore_ascii_case(word.as_bytes())
@@ -143,7 +141,7 @@ impl<'a> Pieces<'a> {
         words.iter().any(|word| self.is_word(index, word))
     }
 
-    /// Whether these words stand at `index` and after.
+    /// Whether these words occur in sequence from `index`.
     pub(crate) fn are_words(&self, index: usize, words: &[&str]) -> bool {
         words.iter().enumerate().all(|(offset, word)| self.is_word(index + offset, word))
     }
@@ -168,8 +166,7 @@ impl<'a> Pieces<'a> {
         }
     }
 
-    /// The piece behind the parenthesis that closes the one at `open`; the end when
-    /// nothing closes it.
+    /// Returns the piece after the `)` that matches `open`, or the end if it is unclosed.
     pub(crate) fn behind_parenthesis(&self, open: usize) -> usize {
         let is_opening = |piece: &&Piece| piece.kind == TokenKind::LeftParen;
         match self.list.get(open..).and_then(|rest| rest.iter().find(is_opening)) {
@@ -178,7 +175,7 @@ impl<'a> Pieces<'a> {
         }
     }
 
-    /// The parts of `range` between commas outside parentheses.
+    /// Splits `range` at commas outside parentheses.
     pub(crate) fn split_commas(&self, range: Range<usize>) -> Vec<Range<usize>> {
         let mut parts = Vec::new();
         let mut start = range.start;
@@ -208,19 +205,19 @@ impl<'a> Pieces<'a> {
         self.get(index).map_or_else(|| self.end_of_text(), |piece| piece.span.start as usize)
     }
 
-    /// The byte behind the piece before `index`.
+    /// Returns the end offset of the piece before `index`.
     pub(crate) fn end_of(&self, index: usize) -> usize {
         index.checked_sub(1).and_then(|i| self.get(i)).map_or(0, |piece| piece.span.end as usize)
     }
 
-    /// The byte behind the last piece.
+    /// Returns the end offset of the last piece.
     pub(crate) fn end_of_text(&self) -> usize {
         self.list.last().map_or(0, |piece| piece.span.end as usize)
     }
 }
 
-/// How many tokens from `index` are one literal: an introducer and a literal, or strings
-/// side by side; 0 when there is none.
+/// Returns the number of tokens in the literal at `index`, counting an introducer and adjacent
+/// strings; 0 if there is no literal.
 fn literal_length(tokens: &Tokens<'_>, index: usize) -> usize {
     let kind = |i: usize| tokens.kind(i);
     let introduced = usize::from(

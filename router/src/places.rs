@@ -1,9 +1,9 @@
-//! Where queries name tables, and what follows such a name: told by the words around, for texts without a tree.
+//! Finds table references and their suffixes from the surrounding keywords, without a syntax tree.
 
 use crate::{lexer::TokenKind, parse::Pieces};
 use std::{collections::BTreeSet, ops::Range};
 
-/// What ends a list of tables, unless it stands in the hint of an index.
+/// Keywords that end a table list, except within an index hint.
 const BEHIND_TABLES: &[&str] = &[
     "WHERE",
     "GROUP",
@@ -22,7 +22,7 @@ const BEHIND_TABLES: &[&str] = &[
     "RETURNING",
     "WINDOW",
 ];
-/// What else may follow a table's name and is no alias.
+/// Other keywords that may follow a table name and are not aliases.
 const NO_ALIASES: &[&str] = &[
     "JOIN",
     "INNER",
@@ -44,7 +44,7 @@ const NO_ALIASES: &[&str] = &[
     "PARTITION",
 ];
 
-/// How far a query within one pair of parentheses has come.
+/// The current clause at one parenthesis level.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Clause {
     None,
@@ -52,7 +52,7 @@ enum Clause {
     Tables,
 }
 
-/// The names that stand where tables do, with their databases; those of WITH too.
+/// Returns every name in a table position, with its database qualifier; includes CTE references.
 pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
     let (mut found, mut around) = (Vec::new(), Vec::new());
     let (mut clause, mut is_due) = (Clause::None, false);
@@ -90,7 +90,7 @@ pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
     found
 }
 
-/// The identifiers at which `is_wanted` holds, in lower case.
+/// Returns the identifiers at which `is_wanted` holds, in lowercase.
 pub(crate) fn names_where(
     pieces: &Pieces<'_>,
     is_wanted: impl Fn(usize) -> bool,
@@ -105,7 +105,7 @@ pub(crate) fn name_at(pieces: &Pieces<'_>, start: usize) -> Option<Range<usize>>
     Some(start..start + if pieces.is(start + 1, TokenKind::Dot) { 3 } else { 1 })
 }
 
-/// The database and the name that these say, where the current database is that.
+/// Returns the database and object name in `name`; `database` is the default.
 pub(crate) fn named(
     pieces: &Pieces<'_>,
     name: &Range<usize>,
@@ -115,7 +115,7 @@ pub(crate) fn named(
     Some((database.into_owned(), pieces.identifier(name.end - 1)?.into_owned()))
 }
 
-/// The piece of the alias that follows a table's name, which ends there.
+/// Returns the piece of the alias after a table name that ends at `end`.
 pub(crate) fn alias(pieces: &Pieces<'_>, end: usize) -> Option<usize> {
     if pieces.is_word(end, "AS") {
         return Some(end + 1);
@@ -124,7 +124,7 @@ pub(crate) fn alias(pieces: &Pieces<'_>, end: usize) -> Option<usize> {
     pieces.identifier(end).filter(|_| !is_other).map(|_| end)
 }
 
-/// `PARTITION (..)` and `FOR SYSTEM_TIME ..` behind a table's name, which ends there; mostly empty.
+/// Returns any `PARTITION (..)` and `FOR SYSTEM_TIME ..` after a table name that ends at `start`.
 pub(crate) fn choice(pieces: &Pieces<'_>, start: usize) -> Range<usize> {
     let mut end = start;
     if pieces.is_word(end, "PARTITION") && pieces.is(end + 1, TokenKind::LeftParen) {
@@ -133,7 +133,7 @@ pub(crate) fn choice(pieces: &Pieces<'_>, start: usize) -> Range<usize> {
     start..behind_system_time(pieces, end).unwrap_or(end)
 }
 
-/// Where a `FOR SYSTEM_TIME ..` ends that begins there.
+/// Returns the end of a `FOR SYSTEM_TIME ..` clause that begins at `start`.
 pub(crate) fn behind_system_time(pieces: &Pieces<'_>, start: usize) -> Option<usize> {
     if !pieces.are_words(start, &["FOR", "SYSTEM_TIME"]) {
         return None;
@@ -146,11 +146,11 @@ pub(crate) fn behind_system_time(pieces: &Pieces<'_>, start: usize) -> Option<us
         let between = behind_moment(pieces, start + 3);
         pieces.is_any_word(between, &["AND", "TO"]).then(|| behind_moment(pieces, between + 1))?
     };
-    // Tables in there would not be seen.
+    // Tables in a subquery there would be missed.
     (end <= pieces.len() && !(start..end).any(|at| pieces.is_word(at, "SELECT"))).then_some(end)
 }
 
-/// Where a sum of values, calls and intervals ends.
+/// Returns the end of a point-in-time expression: a sum of values, calls and intervals.
 fn behind_moment(pieces: &Pieces<'_>, mut at: usize) -> usize {
     loop {
         while pieces.is_any_word(at, &["TIMESTAMP", "TRANSACTION", "DATE"]) {
@@ -169,7 +169,7 @@ fn behind_moment(pieces: &Pieces<'_>, mut at: usize) -> usize {
     }
 }
 
-/// Whether rows of the past are asked for among these pieces.
+/// Whether these pieces contain FOR SYSTEM_TIME.
 pub(crate) fn reads_past(pieces: &Pieces<'_>, mut part: Range<usize>) -> bool {
     part.any(|at| pieces.are_words(at, &["FOR", "SYSTEM_TIME"]))
 }

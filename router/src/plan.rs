@@ -1,6 +1,5 @@
-//! Plans: plain data that says where a statement runs and how its results are put
-//! together. The text form (`Display`) is what `EXPLAIN SHARDING` and the golden
-//! tests print.
+//! Plans: plain data that describes where a statement runs and how its results are combined.
+//! `EXPLAIN SHARDING` and the golden tests print their `Display` form.
 
 mod account;
 mod compute;
@@ -27,18 +26,18 @@ pub use write::{Affected, Follow, IndexRows, Write};
 use shardline_model::id::{ShardId, TableId};
 use std::ops::Range;
 
-/// What is done with one statement.
+/// How one statement is executed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Plan {
     /// The whole statement on one shard; its result is streamed back undecoded.
     Single(Single),
-    /// The same or an edited statement on several shards, merged.
+    /// A read on several shards, possibly rewritten, whose results are merged.
     Scatter(Scatter),
-    /// A read whose rows are brought to one server, which runs the rest.
+    /// A read whose input rows are materialized on one server, which runs the query.
     Compute(Box<Compute>),
-    /// A write on several shards.
+    /// A write that is pushed down to several shards.
     Write(Write),
-    /// A write that is done on copies of its rows, and then on the shards.
+    /// A staged write: it runs on copies of the rows, then the changes are applied to the shards.
     Rehearse(Box<Rehearsal>),
     /// A schema change on all shards.
     Ddl(Ddl),
@@ -46,18 +45,18 @@ pub enum Plan {
     Session(SessionStatement),
     /// To be rewritten and planned again. The refusal applies where that is not possible.
     Rewrite(Rewrite, Refusal),
-    /// Not run at all.
+    /// Refused with an error.
     Refuse(Refusal),
 }
 
-/// A statement that one shard answers.
+/// A statement that runs on one shard.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Single {
-    /// Where.
+    /// The shard to run on.
     pub target: Target,
-    /// What is sent.
+    /// The SQL text to send.
     pub sql: ShardSql,
-    /// What it does there.
+    /// The statement's side effects.
     pub traits: Traits,
     /// Where its insert id comes from.
     pub insert_id: InsertId,
@@ -66,24 +65,23 @@ pub struct Single {
 /// Which shard a [`Single`] runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// This one: it holds the rows.
+    /// The shard that holds the rows.
     Shard(ShardId),
-    /// Any: no table, or broadcast tables read without locks. The session's open
-    /// transaction prefers a shard that it has already touched.
+    /// Any shard: the statement has no table, or reads broadcast tables without locks. An open
+    /// transaction prefers a shard that it already uses.
     Any,
 }
 
-/// The text for a shard.
+/// The SQL text sent to a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardSql {
     /// The client's own bytes.
     Unchanged,
-    /// The client's bytes with pieces replaced. Parameters (`?`) stay parameters when
-    /// `keeps_parameters`; otherwise they were replaced by literals.
+    /// The client's bytes with some tokens replaced.
     Edited {
-        /// The text.
+        /// The rewritten SQL text.
         sql: Vec<u8>,
-        /// Whether the text still holds all the statement's `?`, in order.
+        /// Whether all `?` parameters remain, in order; otherwise literals replaced them.
         keeps_parameters: bool,
     },
 }
@@ -95,19 +93,18 @@ pub struct Traits {
     pub writes: bool,
     /// It takes row locks (`FOR UPDATE` and the like).
     pub locks: bool,
-    /// It locks every row that it reads, so it opens no snapshot: what is read behind it in its
-    /// transaction is as it is then.
+    /// It locks every row that it reads, so it opens no snapshot: later reads in the transaction
+    /// see the data as of their own start.
     pub opens_no_snapshot: bool,
     /// It returns rows.
     pub returns_rows: bool,
-    /// It assigns user variables (`:=`, `INTO @v`), or what FOUND_ROWS() says: read back after it
-    /// ran.
+    /// It sets user variables (`:=`, `INTO @v`) or FOUND_ROWS(), which are read back afterwards.
     pub assigns_variables: bool,
-    /// It asks for or gives up locks by name (GET_LOCK), which the session keeps on a connection of their own.
+    /// It acquires or releases named locks (GET_LOCK), which use a dedicated connection.
     pub locks_names: bool,
-    /// It inserts one row or fails, so that the server's insert id is the value that it is sent.
+    /// It inserts exactly one row or fails, so the server's insert id is the value sent.
     pub inserts_one_row: bool,
-    /// Rows that its OFFSET passes over, which FOUND_ROWS() counts too.
+    /// Number of rows skipped by OFFSET, which FOUND_ROWS() includes.
     pub offset: u32,
 }
 
@@ -116,63 +113,63 @@ pub struct Traits {
 pub struct Scatter {
     /// The statement for each shard; parameters are already literals.
     pub parts: Vec<ShardStatement>,
-    /// The same for any of them with `?` for the values, so that it is prepared once and not for each execution.
+    /// A parameterized form of the parts, so that it is prepared once and reused.
     pub prepared: Option<Box<PreparedPart>>,
-    /// How the results become one.
+    /// How the shards' results are merged.
     pub merge: Merge,
-    /// What it does.
+    /// The statement's side effects.
     pub traits: Traits,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
 }
 
-/// What every shard of a [`Scatter`] may execute in place of its part.
+/// A prepared statement that any shard of a [`Scatter`] may execute instead of its part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PreparedPart {
-    /// The text.
+    /// The SQL text, with `?` placeholders.
     pub sql: Vec<u8>,
-    /// It has so many of the statement's parameters, from the first on; at least one.
+    /// How many of the client statement's leading parameters it uses; at least 1.
     pub parameters: usize,
 }
 
 /// One shard's share of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardStatement {
-    /// Where.
+    /// The shard to run on.
     pub shard: ShardId,
-    /// What.
+    /// The SQL text to send.
     pub sql: Vec<u8>,
 }
 
-/// What becomes of the bits of several numbers.
+/// The operator of a bitwise aggregate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BitFold {
-    /// Those that all have.
+    /// BIT_AND.
     And,
-    /// Those that any has.
+    /// BIT_OR.
     Or,
-    /// Those that an odd number of them has.
+    /// BIT_XOR.
     Xor,
 }
 
 /// A column of the shards' results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ColumnRef {
-    /// Counted from the first of the statement's own columns.
+    /// Zero-based index among the client's columns.
     Visible(usize),
-    /// Counted from the first hidden column.
+    /// Zero-based index among the hidden columns.
     Hidden(usize),
 }
 
-/// A column that is compared. For a character column `weight` holds
-/// `WEIGHT_STRING(expr)` and `pad` the weight of one space under the same collation
-/// (empty under NO PAD): the shorter weight is padded by it. Where `weight` is NULL or
-/// absent, the values are compared by the column's type. NULL sorts first.
+/// A column used in comparisons. For a character column, `weight` holds `WEIGHT_STRING(expr)` and
+/// `pad` the weight of a space in the same collation (empty for NO PAD), which pads the shorter
+/// weight. If `weight` is NULL or absent, values are compared by the column's type. NULL sorts
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortColumn {
-    /// The value.
+    /// The column that holds the value.
     pub value: ColumnRef,
-    /// Its weight, for what may be a string.
+    /// The column that holds the collation weight, if the value may be a string.
     pub weight: Option<ColumnRef>,
     /// The weight of the pad character.
     pub pad: Option<ColumnRef>,
@@ -181,40 +178,40 @@ pub struct SortColumn {
 /// One ORDER BY key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OrderKey {
-    /// What is compared.
+    /// The column to sort by.
     pub column: SortColumn,
-    /// DESC.
+    /// Whether the order is descending.
     pub descending: bool,
 }
 
 /// Where the insert id in the OK packet, and LAST_INSERT_ID(), come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InsertId {
-    /// No AUTO_INCREMENT column is filled: the session's value stays.
+    /// No AUTO_INCREMENT column is filled; the session's value is unchanged.
     #[default]
     None,
     /// The server's own AUTO_INCREMENT (a single table): take it from its OK packet.
     FromServer,
-    /// The same, but LAST_INSERT_ID() stays where the server has generated none and tells another one.
+    /// Like `FromServer`, but LAST_INSERT_ID() changes only if the server generated the id.
     IfGenerated {
-        /// That of the last row; 0 where it names none, or not as a value.
+        /// The last row's explicit id; 0 if it has none or it is not a constant.
         named: u64,
-        /// The one row may update another one, whose id is told then.
+        /// The single row may update an existing one, whose id the server then reports.
         may_update: bool,
     },
-    /// The cluster's sequence; the first value given out by this statement.
+    /// From the cluster's sequence: the first id that this statement generates.
     Generated(u64),
-    /// The same where a row may meet one that is there, and not take its value.
+    /// Like `Generated`, but a row may hit a duplicate key and leave its id unused.
     Offered {
-        /// The first value.
+        /// The first id.
         first: u64,
-        /// How many there are.
+        /// Number of ids.
         count: u64,
         /// The statement has `LAST_INSERT_ID(expr)`.
         is_set: bool,
     },
-    /// The statement named the value: the OK packet shows it, LAST_INSERT_ID() stays.
-    /// `high` is the largest one: the sequence must go on after it.
+    /// The statement supplies the ids. The OK packet reports one and LAST_INSERT_ID() is unchanged.
+    /// The sequence must advance past `high`.
     Explicit {
         /// Value for the OK packet.
         shown: u64,
@@ -222,17 +219,17 @@ pub enum InsertId {
         high: u64,
         /// The sequence's table.
         table: TableId,
-        /// But for `LAST_INSERT_ID(expr)`, which the statement has.
+        /// The statement has `LAST_INSERT_ID(expr)`, which does change LAST_INSERT_ID().
         is_set: bool,
     },
 }
 
-/// What cannot be done, and what to do instead.
+/// An error for a statement that the router rejects, with a hint for the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// MySQL error number; 1235 (not supported yet) unless one fits better.
     pub code: u16,
-    /// What and why.
+    /// What was refused and why.
     pub reason: String,
     /// What to do instead.
     pub hint: String,
@@ -253,16 +250,16 @@ pub enum Rewrite {
     ConvertNames,
 }
 
-/// A schema change. The sharding clauses are already taken out of `sql`.
+/// A schema change. The sharding clauses are already removed from `sql`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ddl {
-    /// What the catalog needs to know.
+    /// The kind of change and the objects that it affects.
     pub kind: DdlKind,
     /// The statement for every shard.
     pub sql: Vec<u8>,
 }
 
-/// The schema changes that the catalog follows.
+/// The kinds of schema change that the catalog tracks.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "fields are named as in the grammar of their variant")]
 pub enum DdlKind {
@@ -272,8 +269,7 @@ pub enum DdlKind {
     AlterDatabase { name: String },
     /// DROP DATABASE.
     DropDatabase { name: String, if_exists: bool },
-    /// CREATE TABLE with the declared kind, if any (clause, then comment; the rules
-    /// of the catalog apply where both are absent).
+    /// CREATE TABLE. `sharding` is from a clause or comment; if None, the catalog's rules apply.
     CreateTable {
         table: TableName,
         if_not_exists: bool,
@@ -281,7 +277,7 @@ pub enum DdlKind {
         sharding: Option<ShardingClause>,
         like: Option<TableName>,
     },
-    /// `CREATE TABLE .. SELECT`; the bytes of the query in the client's text.
+    /// `CREATE TABLE .. SELECT`; `query` is a byte range in the client's SQL text.
     CreateTableAs {
         table: TableName,
         if_not_exists: bool,
@@ -293,14 +289,14 @@ pub enum DdlKind {
     AlterTable { table: TableName, renamed: Option<TableName> },
     /// `CREATE [UNIQUE] INDEX name ON table (columns) GLOBAL`.
     CreateGlobalIndex { table: TableName, name: String, columns: Vec<String>, unique: bool },
-    /// DROP INDEX of one.
+    /// DROP INDEX of a global index.
     DropGlobalIndex { table: TableName, name: String },
-    /// ALTER TABLE that spreads the table anew; a background job when the statement does not wait. It is
-    /// `commented` when the table's comment says so, which the servers are given afterwards.
+    /// ALTER TABLE that reshards the table; with `background` it does not wait for the job. With
+    /// `commented`, the clause is in the table COMMENT, which is set on the servers afterwards.
     Reshard { table: TableName, sharding: ShardingClause, background: bool, commented: bool },
     /// DROP TABLE of one or more tables.
     DropTables { tables: Vec<TableName>, if_exists: bool },
-    /// CREATE VIEW and ALTER VIEW; the body is what stands behind the name: the columns' names, AS and the SELECT.
+    /// CREATE VIEW and ALTER VIEW; `body` follows the name: column list, AS and the SELECT.
     CreateView { view: TableName, there: WhereThere, materialized: bool, body: String },
     /// DROP VIEW of one or more views.
     DropViews { views: Vec<TableName>, if_exists: bool },
@@ -310,36 +306,36 @@ pub enum DdlKind {
     RenameTables { pairs: Vec<(TableName, TableName)> },
 }
 
-/// How the rows of a query come to a new table.
+/// How `CREATE TABLE .. SELECT` handles duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Filling {
-    /// A key that is there twice is an error.
+    /// A duplicate key is an error.
     Insert,
-    /// `IGNORE`: the first row stays.
+    /// `IGNORE`: the first row is kept.
     Ignore,
-    /// `REPLACE`: the last one stays.
+    /// `REPLACE`: the last row is kept.
     Replace,
 }
 
-/// What a statement that makes something does where something of that name is there.
+/// What a CREATE or ALTER does if the object already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WhereThere {
-    /// It is an error.
+    /// Plain `CREATE`: an existing object is an error.
     Refused,
-    /// `IF NOT EXISTS`: that stays.
+    /// `IF NOT EXISTS`: the existing object is kept.
     Kept,
     /// `OR REPLACE`.
     Replaced,
-    /// `ALTER`: it is an error when nothing is there.
+    /// `ALTER`: a missing object is an error.
     Needed,
 }
 
 /// A table's full name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TableName {
-    /// Its database (the session's when the statement gave none).
+    /// The database; the session's current one if the name was unqualified.
     pub database: String,
-    /// Its name.
+    /// The unqualified table name.
     pub table: String,
 }
 
@@ -382,7 +378,7 @@ pub struct ListClauseUnit {
     pub shard: String,
 }
 
-/// Definitions that a shard shows, but for what is the cluster's own.
+/// SHOW statements that a shard answers and the proxy adjusts for the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// SHOW TRIGGERS and SHOW CREATE TRIGGER.
@@ -421,49 +417,49 @@ pub enum SessionStatement {
     ReleaseSavepoint { name: String },
     /// `PREPARE name FROM text`; names are lower case.
     Prepare {
-        /// The statement's name.
+        /// The prepared statement's name.
         name: String,
-        /// Its text.
+        /// The source of the SQL text.
         text: PreparedText,
     },
     /// `EXECUTE name [USING ..]`.
     Execute {
-        /// The statement's name.
+        /// The prepared statement's name.
         name: String,
         /// A value for each `?`.
         arguments: Vec<Argument>,
     },
     /// `EXECUTE IMMEDIATE text [USING ..]`.
     ExecuteImmediate {
-        /// The statement's text.
+        /// The source of the SQL text.
         text: PreparedText,
         /// A value for each `?`.
         arguments: Vec<Argument>,
     },
     /// `SET STATEMENT name = value, .. FOR statement`.
     SetFor {
-        /// What holds for the statement alone.
+        /// Assignments that apply to the inner statement only.
         assignments: Vec<Assignment>,
-        /// Its place in the text, in bytes.
+        /// The byte range of the inner statement.
         statement: std::ops::Range<usize>,
     },
     /// `DEALLOCATE | DROP PREPARE name`.
     Deallocate {
-        /// The statement's name.
+        /// The prepared statement's name.
         name: String,
     },
-    /// `LOCK TABLES`; how long to wait, in seconds.
+    /// `LOCK TABLES`.
     LockTables {
-        /// The tables.
+        /// The tables to lock.
         tables: Vec<LockedTable>,
-        /// `WAIT n`, or 0 for `NOWAIT`.
+        /// Timeout in seconds: `WAIT n`, or 0 for `NOWAIT`.
         wait_s: Option<u64>,
     },
     /// `FLUSH TABLES WITH READ LOCK`.
     LockEverything,
     /// `UNLOCK TABLES`.
     UnlockTables,
-    /// `FLUSH TABLES`: nothing is kept open by name. `FLUSH PRIVILEGES`: rights are always those of now.
+    /// `FLUSH TABLES` and `FLUSH PRIVILEGES`: no table is kept open, and privileges are current.
     FlushTables,
     /// ANALYZE, OPTIMIZE, CHECK and REPAIR of tables: the text is sent to all shards.
     MaintainTables { tables: Vec<TableName> },
@@ -473,15 +469,15 @@ pub enum SessionStatement {
     Kill { id: u64, query_only: bool },
     /// `SHOW DATABASES | SCHEMAS [LIKE ..]`.
     ShowDatabases { like: Option<String> },
-    /// `SHOW CREATE TABLE t`: run on a shard, the sharding clause added to the answer.
+    /// `SHOW CREATE TABLE t`: runs on one shard; the proxy adds the sharding clause.
     ShowCreateTable { table: TableName },
-    /// `SHOW WARNINGS` / `SHOW ERRORS` with their LIMIT, and the counting form.
+    /// `SHOW WARNINGS` and `SHOW ERRORS`, with LIMIT or COUNT(*).
     ShowWarnings { errors_only: bool, count_only: bool, offset: u64, limit: Option<u64> },
     /// `SHOW [FULL] PROCESSLIST` and `SHOW SESSIONS`.
     ShowSessions(SessionList),
     /// `SHOW [GLOBAL | SESSION] STATUS [LIKE ..]`.
     ShowStatus { like: Option<String> },
-    /// `SHOW [GLOBAL | SESSION] VARIABLES LIKE 'shard..'`: Shardline's own.
+    /// `SHOW [GLOBAL | SESSION] VARIABLES LIKE 'shardline..'`: Shardline's own variables.
     ShowVariables { global: bool, like: String },
     /// CREATE, ALTER, DROP and RENAME USER, GRANT and REVOKE.
     Account(Box<AccountStatement>),
@@ -491,32 +487,31 @@ pub enum SessionStatement {
     Routine(Box<RoutineStatement>),
     /// CREATE and DROP of triggers.
     Trigger(Box<TriggerStatement>),
-    /// SHOW of definitions that are the cluster's own in part: any shard answers the text.
+    /// A SHOW of schema objects: any shard runs it, and the proxy adjusts the result.
     ShowDefinitions(Shown),
-    /// `SHOW .. WHERE ..` whose condition no shard can apply by itself: the texts before and behind WHERE.
+    /// `SHOW .. WHERE ..` whose condition one shard cannot evaluate, split at WHERE.
     ShowWhere { show: Vec<u8>, condition: Vec<u8> },
     /// `CALL procedure(..)`.
     Call { name: TableName },
-    /// A compound statement or SIGNAL that no procedure is around: a program of its own.
+    /// A compound statement or SIGNAL outside a stored procedure.
     Program,
-    /// `SHOW GRANTS [FOR user]`; None for the session's own.
+    /// `SHOW GRANTS [FOR user]`; None means the current user.
     ShowGrants { user: Option<String> },
     /// `SHOW TABLE STATUS [FROM db] ..`: the text is sent to all shards.
     ShowTableStatus { database: Option<String> },
     /// `SHOW SHARDS`.
     ShowShards,
-    /// `SHOW TRANSACTIONS`: those over several shards that are not done with.
+    /// `SHOW TRANSACTIONS`: unfinished distributed transactions.
     ShowTransactions,
-    /// `SHOW TRANSACTION STATUS ['xid']`: what became of one; without an xid of the
-    /// session's last one.
+    /// `SHOW TRANSACTION STATUS ['xid']`: a transaction's outcome; by default the session's last.
     ShowTransactionStatus { xid: Option<String> },
     /// `CALL shardline.txn_resolve('xid', 'choice' [, shard])`.
     TransactionResolve { xid: String, choice: ResolveChoice, shard: Option<String> },
     /// `SHOW JOBS`.
     ShowJobs,
-    /// `CALL shardline.procedure(..)`: an operation on the cluster; its arguments as texts.
+    /// `CALL shardline.procedure(..)`: a cluster operation, with its arguments as strings.
     CallOperation { procedure: String, arguments: Vec<String> },
-    /// A query that reads tables of the database `shardline`; where they stand in its text.
+    /// A query on tables of the `shardline` database, with their positions in the SQL text.
     ReadOperations { tables: Vec<OperationTable> },
     /// `EXPLAIN SHARDING statement`: the byte range of the inner statement.
     ExplainSharding { statement: Range<usize> },

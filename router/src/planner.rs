@@ -1,6 +1,6 @@
-//! The planner: a statement's pieces, its tree and the catalog to a template. What the
-//! tree cannot say is refused here with its reason; what depends on values waits for
-//! the template to be bound.
+//! The query planner: builds a template from a statement's tokens, its parse tree and the catalog.
+//! Statements that are unsupported for any values are refused here, with a reason. Decisions that
+//! depend on values are deferred until the template is bound.
 
 pub(crate) mod compute;
 pub(crate) mod derived;
@@ -44,7 +44,7 @@ use crate::{
 use shardline_model::catalog::{Catalog, Table, TableKind};
 use sqlparser::ast::Statement;
 
-/// What a statement is planned with.
+/// The inputs for planning one statement.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) pieces: &'a Pieces<'a>,
@@ -52,10 +52,10 @@ pub(crate) struct Context<'a> {
     pub(crate) catalog: &'a Catalog,
 }
 
-/// Plans a statement that is neither DDL nor the session's own.
+/// Plans any statement other than DDL and session statements.
 ///
 /// # Errors
-/// A refusal that no value could lift.
+/// The statement is unsupported, whatever values are bound to it.
 pub(crate) fn plan(
     tokens: &Tokens<'_>,
     view: &SessionView<'_>,
@@ -73,10 +73,9 @@ pub(crate) fn plan(
     let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));
     let form = match of_locks.transpose()?.flatten() {
         Some(form) => form,
-        None if called.is_some_and(|called| called.has_own_views) => untold::plan(
-            &context,
-            &NotUnderstood { reason: "a view cannot be written out".into() },
-        )?,
+        None if called.is_some_and(|called| called.has_own_views) => {
+            untold::plan(&context, &NotUnderstood { reason: "a view cannot be inlined".into() })?
+        }
         None => context.form()?,
     };
     let holds = Holds::of(&context, &form);
@@ -84,12 +83,12 @@ pub(crate) fn plan(
 }
 
 impl Context<'_> {
-    /// Whether transactions over several shards may be under way, which reads may have to mind.
+    /// Whether distributed transactions may be in progress, which reads may have to check for.
     pub(crate) fn has_guards(&self) -> bool {
         !self.catalog.guards.is_empty()
     }
 
-    /// What it reaches by calls.
+    /// Finds the stored functions and sequences that the statement calls, and what they access.
     pub(crate) fn called(&self) -> Option<Box<Called>> {
         Called::of(self.pieces, self.catalog, self.view.database)
     }
@@ -121,22 +120,22 @@ impl Context<'_> {
             return load::plan(self);
         }
         if pieces.is_word(0, "DO") {
-            return untold::plan(self, &NotUnderstood { reason: "DO is not analysed".into() });
+            return untold::plan(self, &NotUnderstood { reason: "DO is not analyzed".into() });
         }
         let verb = String::from_utf8_lossy(pieces.text(0)).to_uppercase();
         Err(Refusal::not_supported(
             format!("statement {verb} is not supported"),
-            "SELECT, INSERT, REPLACE, UPDATE, DELETE, SHOW, SET and schema changes are",
+            "use SELECT, INSERT, REPLACE, UPDATE, DELETE, SHOW, SET or DDL",
         ))
     }
 
-    /// Each shard computes the SET of LOAD DATA for its own lines.
+    /// Checks that each shard can evaluate the SET clause of LOAD DATA for its own lines.
     fn check_loaded(&self) -> Result<(), Refusal> {
         if self.catalog.shards.len() == 1 {
             return Ok(());
         }
         Called::on_several(self.called().as_deref())?;
-        // But for the one that is loaded.
+        // Skip the target table.
         let names = places::tables(self.pieces).into_iter();
         let read = names.filter(|name| !self.pieces.is_word(name.start - 1, "TABLE"));
         let read = read.filter_map(|name| places::named(self.pieces, &name, self.view.database));
@@ -144,14 +143,14 @@ impl Context<'_> {
             read.filter_map(|(database, name)| bind::find_table(self.catalog, &database, &name));
         match read.find(|table| table.is_view() || !matches!(table.kind, TableKind::Broadcast)) {
             Some(table) => Err(Refusal::not_supported(
-                format!("LOAD DATA reads '{}', of which not every shard has all rows", table.name),
-                "load the file first, then UPDATE",
+                format!("LOAD DATA cannot read '{}', which is not a broadcast table", table.name),
+                "load the file first, then set the values with UPDATE",
             )),
             None => Ok(()),
         }
     }
 
-    /// Parses and binds.
+    /// Parses the statement and resolves its names against the catalog.
     pub(crate) fn facts(&self) -> Result<(Box<Statement>, Facts), NotUnderstood> {
         let parsed = parse::parse(self.pieces)?;
         let facts = bind::bind(&parsed.statement, self.pieces, self.catalog, self.view.database)?;
@@ -164,24 +163,24 @@ impl Context<'_> {
         !self.catalog.global_indexes.is_empty() && table.is_some_and(indexed)
     }
 
-    /// Refuses to write what the cluster keeps.
+    /// Refuses direct writes to the table that stores a global index.
     pub(crate) fn refuse_index(&self, table: Option<&Table>) -> Result<(), Refusal> {
         match table.filter(|table| self.catalog.is_global_index(table.id)) {
             Some(table) => Err(Refusal::not_supported(
-                format!("'{}' is a global index, which changes with its table", table.name),
-                "change the rows of the table that it is of",
+                format!("cannot write directly to global index '{}'", table.name),
+                "write to the base table; the index is maintained automatically",
             )),
             None => Ok(()),
         }
     }
 
-    /// Refuses what no plan can have: names without a database, tables that the catalog lacks, and views while there
-    /// are several shards.
+    /// Refuses what no plan supports: names without a database, tables missing from the catalog,
+    /// and views in a cluster of more than one shard.
     pub(crate) fn check_tables(&self, statement: &Statement, facts: &Facts) -> Result<(), Refusal> {
         if facts.lacks_database {
             return Err(Refusal::no_database());
         }
-        // The session's database is written into the texts that shards get.
+        // The session's database name is spliced into the SQL sent to the shards.
         if !self.pieces.mode.utf8_names
             && facts.instances.iter().any(|one| !one.database.is_ascii())
         {
@@ -197,7 +196,7 @@ impl Context<'_> {
         if self.catalog.shards.len() == 1 || !tables.any(|table| table.is_view()) {
             return Ok(());
         }
-        // WITH may give the name another meaning.
+        // A CTE may shadow the view's name.
         let database = self.view.database;
         match expand::references(statement, self.pieces, database, self.catalog).first() {
             Some(first) => Err(Refusal::of_view(&first.view.database, &first.view.name)),
@@ -207,13 +206,13 @@ impl Context<'_> {
 
     pub(crate) fn refuse_not_understood(&self, error: &NotUnderstood) -> Refusal {
         Refusal::not_supported(
-            format!("{}, and its tables are on several shards", error.reason),
-            "write it with simpler syntax, or keep all its tables on one shard (SINGLE)",
+            format!("{}, and its tables span multiple shards", error.reason),
+            "simplify the syntax, or keep all its tables on one shard (SINGLE)",
         )
     }
 }
 
-/// A table's kind in words.
+/// The name of a table kind, for messages.
 pub(crate) fn kind_name(kind: &TableKind) -> &'static str {
     match kind {
         TableKind::Sharded(_) => "sharded",

@@ -1,6 +1,6 @@
-//! Stored procedures as programs that a session runs itself, so that their statements reach the whole cluster
-//! and not the tables of one shard. Here a definition is read: its control flow becomes jumps, each of its SQL
-//! statements a text with places for the variables' values. Pure; the proxy's sessions run it.
+//! Compiles stored procedures into programs that the session runs, so that their statements see the
+//! whole cluster rather than one shard. Control flow becomes jumps, and each SQL statement becomes
+//! text with placeholders for variables. No I/O.
 
 mod digits;
 mod kind;
@@ -18,20 +18,20 @@ pub use text::{Form, Part, Text};
 
 use std::sync::Arc;
 
-/// A procedure as a program.
+/// A compiled stored procedure.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Procedure {
-    /// What its parameters are for; they are its first variables.
+    /// The mode of each parameter; parameters are the first variables.
     pub parameters: Vec<Direction>,
-    /// Parameters and local variables, of all its blocks.
+    /// The parameters and the local variables of all blocks.
     pub variables: Vec<Variable>,
     /// The queries of its cursors.
     pub cursors: Vec<Text>,
-    /// The program. It ends behind the last instruction.
+    /// The instructions. Execution ends after the last one.
     pub code: Vec<Instruction>,
 }
 
-/// Which way a parameter's value goes.
+/// A parameter mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// IN.
@@ -45,13 +45,13 @@ pub enum Direction {
 /// A variable with its declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Variable {
-    /// Its name, for messages.
+    /// The variable name, for messages.
     pub name: String,
-    /// What values it takes.
+    /// The declared type.
     pub kind: Kind,
 }
 
-/// Where a value goes.
+/// The target of an assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     /// A variable of the procedure.
@@ -60,25 +60,25 @@ pub enum Target {
     User(String),
 }
 
-/// One step. Numbers of instructions are indexes into [`Procedure::code`].
+/// One instruction. Jump targets are indexes into [`Procedure::code`].
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "fields are named as in the text of their variant")]
 pub enum Instruction {
-    /// A statement; its rows go to the client.
+    /// Runs a statement and sends its rows to the client.
     Run(Text),
-    /// `SELECT .. INTO`: the only row of a query.
+    /// `SELECT .. INTO`: stores the query's single row.
     Select { query: Text, into: Vec<Target> },
     /// DECLARE with a value, and SET.
     Set { variable: usize, value: Text },
-    /// Goes on behind it when a condition is true, else at `to`; after a handled error at `after`.
+    /// Jumps to `to` unless the condition is true; resumes at `after` if an error is handled.
     Unless { condition: Text, to: usize, after: usize },
-    /// Goes on at `to`, out of so many blocks.
+    /// Jumps to `to`, exiting `leave` blocks.
     Jump { to: usize, leave: usize },
-    /// A block begins, which ends before `end`.
+    /// Enters a block that ends before `end`.
     Enter { handlers: Arc<[Handler]>, cursors: Arc<[usize]>, end: usize },
-    /// The block ends.
+    /// Exits the current block.
     Leave,
-    /// A handler's statement ends.
+    /// Returns from a handler.
     Handled,
     /// OPEN.
     Open(usize),
@@ -86,55 +86,55 @@ pub enum Instruction {
     Fetch { cursor: usize, into: Vec<usize> },
     /// CLOSE.
     Close(usize),
-    /// CALL; the database is None where the procedure's own is meant.
+    /// CALL; a `database` of None means the calling procedure's database.
     Call { database: Option<String>, name: String, arguments: Vec<Argument> },
-    /// SIGNAL, and RESIGNAL, which keeps what is not given of the condition that is handled.
+    /// SIGNAL, or RESIGNAL (`again`), which takes omitted items from the handled condition.
     Signal { again: bool, state: Option<[u8; 5]>, message: Option<Text>, number: Option<Text> },
     /// GET DIAGNOSTICS.
     Diagnose(Vec<(Target, Item)>),
-    /// No WHEN of a CASE statement was met.
+    /// No WHEN of a CASE statement matched.
     NoCase,
 }
 
-/// What a CALL hands over.
+/// An argument of CALL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Argument {
-    /// Its value.
+    /// The argument expression.
     pub value: Text,
-    /// What an OUT parameter may change.
+    /// The variable that an OUT parameter writes to, if the argument is one.
     pub target: Option<Target>,
 }
 
-/// What GET DIAGNOSTICS tells.
+/// An information item of GET DIAGNOSTICS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// Of the statement: how many conditions there are.
+    /// NUMBER: the statement's number of conditions.
     Number,
-    /// Of the statement: rows that it changed.
+    /// ROW_COUNT: the statement's affected rows.
     RowCount,
-    /// Of a condition.
+    /// RETURNED_SQLSTATE of a condition.
     State,
-    /// Of a condition.
+    /// MESSAGE_TEXT of a condition.
     Message,
-    /// Of a condition.
+    /// MYSQL_ERRNO of a condition.
     Errno,
 }
 
-/// What is done about a condition.
+/// A condition handler (DECLARE .. HANDLER).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handler {
-    /// Which ones.
+    /// The conditions that it handles.
     pub catches: Vec<Caught>,
-    /// Whether the block is left afterwards.
+    /// EXIT rather than CONTINUE.
     pub exits: bool,
-    /// Where its statement begins.
+    /// Index of its first instruction.
     pub at: usize,
 }
 
-/// Which conditions a handler is for; what is more special comes first.
+/// A condition value of a handler; variants are ordered from most to least specific.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caught {
-    /// An error's number.
+    /// An error number.
     Number(u16),
     /// An SQLSTATE.
     State([u8; 5]),
@@ -147,7 +147,7 @@ pub enum Caught {
 }
 
 impl Caught {
-    /// Whether a condition is one of these.
+    /// Whether a raised condition matches this value.
     pub fn is(self, number: u16, state: [u8; 5], warning: bool) -> bool {
         match self {
             Caught::Number(wanted) => wanted == number,

@@ -25,7 +25,7 @@ fn modes() -> impl Strategy<Value = SqlMode> {
     })
 }
 
-/// Text made of what matters to the lexer, and raw bytes.
+/// Generates text from lexically significant fragments and raw bytes.
 fn text() -> impl Strategy<Value = Vec<u8>> {
     let parts = prop::sample::select(vec![
         "SELECT",
@@ -78,7 +78,7 @@ fn text() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(part, 0..24).prop_map(|parts| parts.concat())
 }
 
-/// The marks of a statement's tokens, with holes for whitespace and for literals.
+/// Generates a statement's tokens, each flagged with whether it is a literal.
 fn statement() -> impl Strategy<Value = Vec<(&'static str, bool)>> {
     let words = prop::sample::select(vec![
         ("SELECT", false),
@@ -193,7 +193,7 @@ fn client_statements_are_read() {
     assert!(count > 700, "only {count} statements");
 }
 
-/// Statements of real clients that are refused; new refusals must be meant.
+/// Pins the real client statements that are refused, so that new refusals are deliberate.
 #[test]
 fn client_statements_refused_are_known() {
     let mut refused = std::collections::BTreeMap::<String, String>::new();

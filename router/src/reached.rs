@@ -1,4 +1,4 @@
-//! The keys that one execution of a statement reaches, for samples of the load.
+//! Determines the keys that one execution accesses, for load sampling.
 
 use crate::{
     planner::insert::{bind::shard_key, ids::row_ids},
@@ -12,7 +12,7 @@ use shardline_model::{
 };
 
 impl Template {
-    /// Whether it reads or writes rows.
+    /// Whether the statement reads or writes rows.
     pub fn is_of_rows(&self) -> bool {
         match self.form() {
             Form::Fixed(_)
@@ -25,8 +25,8 @@ impl Template {
         }
     }
 
-    /// The keys that an execution reaches, as far as they are known before it runs; `input` is as
-    /// [`Template::bind`] made a plan of it.
+    /// Returns the keys that an execution accesses, as far as they are known in advance. `input` is
+    /// the one passed to [`Template::bind`].
     pub fn reached(&self, input: &BindInput<'_>) -> Vec<(GroupId, SampledKeys)> {
         let values = self.values(input);
         match self.form() {

@@ -1,4 +1,4 @@
-//! How refusals are worded: what and why, then what to do instead.
+//! Error numbers and constructors for refusals: a reason, and a hint on what to do instead.
 
 use crate::{
     lexer::LexError,
@@ -35,27 +35,27 @@ impl Refusal {
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }
     }
 
-    /// What this version cannot do.
+    /// Builds an ER_NOT_SUPPORTED_YET refusal.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(NOT_SUPPORTED, reason, hint)
     }
 
-    /// Whether it is for the sake of several shards alone: one server may run it.
+    /// Whether only sharding causes the refusal, so that a single server may run the statement.
     pub(crate) fn is_of_shards(&self) -> bool {
         self.code == NOT_SUPPORTED
     }
 
-    /// A name is in a character set that is not understood: looked up in the catalog it would be another one.
+    /// Refuses a non-UTF-8 identifier, which would not match its name in the catalog.
     pub(crate) fn of_encoded_name() -> Self {
         Self::unless(
             Rewrite::ConvertNames,
-            "a name has other characters than ASCII, and the session's character set is not UTF-8",
+            "non-ASCII identifiers require a UTF-8 session character set",
             "SET NAMES utf8mb4, or use names in ASCII",
         )
     }
 
-    /// The catalog has no such table. A client sees this only if some server has one: otherwise it
-    /// gets that server's own error.
+    /// The catalog has no such table. A client sees this only if some server has the table;
+    /// otherwise it gets that server's own error.
     pub(crate) fn unknown_table(database: &str, table: &str) -> Self {
         Self::new(
             NO_SUCH_TABLE,
@@ -67,39 +67,39 @@ impl Refusal {
         )
     }
 
-    /// A `?` stands where a value is needed for the plan.
+    /// Refuses a `?` where the plan needs a value.
     pub(crate) fn of_parameters() -> Self {
         Self::unless(
             Rewrite::InlineParameters,
-            "a parameter (?) stands in a statement that is not prepared",
-            "prepare it, or write the value into its text",
+            "a parameter (?) is used in a statement that is not prepared",
+            "prepare the statement, or replace the parameter with a literal",
         )
     }
 
-    /// The view's SELECT has to stand in the statement.
+    /// Signals that a view must be inlined.
     pub(crate) fn of_view(database: &str, name: &str) -> Self {
         Self::unless(
             Rewrite::InlineViews,
-            format!("'{database}.{name}' is a view, and no shard has all rows of its tables"),
-            "name the view's tables in the statement",
+            format!("'{database}.{name}' is a view whose base tables span multiple shards"),
+            "query the view's base tables directly",
         )
     }
 
-    /// Text that is no statement.
+    /// Builds a syntax error.
     pub fn syntax(reason: impl Into<String>, hint: impl Into<String>) -> Self {
         Self::new(PARSE_ERROR, reason, hint)
     }
 
-    /// A name without a database in a session without one.
+    /// Refuses an unqualified name when the session has no current database.
     pub fn no_database() -> Self {
         Self::new(
             NO_DATABASE,
             "No database selected",
-            "choose one with USE, or write database.table",
+            "select one with USE, or write database.table",
         )
     }
 
-    /// A text without any token.
+    /// Refuses a statement without tokens.
     pub fn empty() -> Self {
         Self::new(EMPTY_QUERY, "Query was empty", "send a statement")
     }
@@ -108,8 +108,8 @@ impl Refusal {
 impl From<LexError> for Refusal {
     fn from(error: LexError) -> Self {
         Self::syntax(
-            format!("the statement cannot be split into tokens: {error}"),
-            "check the quotes and comments; the session's sql_mode decides how they are read",
+            format!("cannot tokenize the statement: {error}"),
+            "check the quotes and comments; their meaning depends on the session's sql_mode",
         )
     }
 }

@@ -1,23 +1,23 @@
-//! What clients may neither name nor set, since transactions over several shards rest on it:
-//! Shardline's own schema on the shards, and the variables that say what the binlog holds.
+//! Names that clients may not use because distributed transactions depend on them: Shardline's
+//! internal schema on the shards, and the variables that control the binlog.
 
 use crate::{
     lexer::{TokenKind, Tokens},
     plan::Refusal,
 };
 
-/// The schema on every shard that is Shardline's own.
+/// Shardline's internal schema on every shard.
 pub const OWN_SCHEMA: &str = "_shardline";
-/// The letter of it that servers also make of another one when they write names in small
-/// letters: U+0130 becomes `i`. So the names before and behind it, whatever the bytes between.
+/// The schema name's parts around its `i`. Servers lowercase U+0130 to `i`, so any non-ASCII
+/// character in that position may match.
 const AROUND_I: (&[u8], &[u8]) = (b"_shardl", b"ne");
-/// The most bytes that one letter has.
+/// Maximum length of one character in bytes.
 const LETTER_BYTES_MAX: usize = 4;
-/// MariaDB takes what follows for the name of a folder.
+/// MariaDB treats the rest of a name with this prefix as a directory name.
 const FOLDER_PREFIX: &[u8] = b"#mysql50#";
 
-/// Variables that decide what of a session's changes is in the binlog, and under which name.
-/// What an aborted transaction changed is undone from there, and replicas live on it.
+/// Variables that control which of a session's changes reach the binlog, and under which identity.
+/// Compensation of aborted transactions and replication both depend on the binlog.
 const BINLOG_VARIABLES: &[&str] = &[
     "binlog_direct_non_transactional_updates",
     "binlog_format",
@@ -34,8 +34,8 @@ const BINLOG_VARIABLES: &[&str] = &[
     "wsrep_on",
 ];
 
-/// Whether a server may take this name of a database for Shardline's own schema, whatever its
-/// `lower_case_table_names` and the client's character set are.
+/// Whether a server may resolve this database name to the internal schema, under any
+/// `lower_case_table_names` and client character set.
 pub fn is_own_schema(name: &[u8]) -> bool {
     let prefix = name.get(..FOLDER_PREFIX.len());
     if prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case(FOLDER_PREFIX)) {
@@ -53,8 +53,8 @@ pub fn is_own_schema(name: &[u8]) -> bool {
         && name[before.len() + letter..].eq_ignore_ascii_case(behind)
 }
 
-/// How the functions in that schema begin that give values of procedures their types. Statements of
-/// procedures have them in their texts; whoever else calls one gets its argument back.
+/// Name prefix of the internal functions that convert procedure variables to their types. Procedure
+/// statements contain calls to them; any other caller just gets its argument back.
 pub const CONVERSIONS: &str = "as_";
 
 fn is_conversion(tokens: &Tokens<'_>, schema: usize) -> bool {
@@ -64,11 +64,10 @@ fn is_conversion(tokens: &Tokens<'_>, schema: usize) -> bool {
         && is(3, TokenKind::LeftParen)
 }
 
-/// Refuses a statement that names Shardline's own schema, wherever: also as the table of a
-/// foreign key or of LIKE.
+/// Refuses any reference to the internal schema, including in a foreign key or LIKE.
 pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     for index in 0..tokens.len() {
-        // A name in quotes is two bytes longer, and `#mysql50#` is never without them.
+        // Strip any quotes; a `#mysql50#` name is always quoted.
         let text = match tokens.kind(index) {
             Some(TokenKind::Word) => tokens.text(index),
             Some(TokenKind::QuotedIdentifier) => {
@@ -80,8 +79,8 @@ pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
         if is_own_schema(text) && !is_conversion(tokens, index) {
             return Err(Refusal::not_supported(
                 format!(
-                    "the name {} is Shardline's own: the schema {OWN_SCHEMA} keeps the shards' \
-                     part of transactions",
+                    "the name {} is reserved: Shardline stores transaction state in the schema \
+                     {OWN_SCHEMA}",
                     String::from_utf8_lossy(text)
                 ),
                 "use another name",
@@ -91,9 +90,8 @@ pub(crate) fn names(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses to set a variable that the binlog's completeness rests on. Servers compare names
-/// of variables without regard to accents, so one with other letters than ASCII's could be
-/// any; no variable has such a name.
+/// Refuses to set a variable that a complete binlog depends on. Servers ignore accents in variable
+/// names, so a non-ASCII name could match any variable; no real one has such a name.
 pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
     let last = name.rsplit('.').next().unwrap_or(name);
     if !name.is_ascii() {
@@ -105,18 +103,17 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
     }
     if last.eq_ignore_ascii_case("pseudo_thread_id") {
         return Err(Refusal::not_supported(
-            "pseudo_thread_id would hide the temporary tables that rows of several shards are brought to",
-            "leave it as it is",
+            "cannot set pseudo_thread_id: it would hide the temporary tables of cross-shard \
+             queries",
+            "leave it unchanged",
         ));
     }
     if BINLOG_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(last)) {
         return Err(Refusal::not_supported(
             format!(
-                "{last} says what the shards' binlogs hold, and transactions over several shards \
-                 and replicas need all of it"
+                "cannot set {last}: distributed transactions and replicas need complete binlogs"
             ),
-            "leave it as it is; where a change must stay out of a binlog, make it on the server \
-             itself",
+            "to keep a change out of the binlog, run it directly on the server",
         ));
     }
     Ok(())

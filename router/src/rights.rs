@@ -1,6 +1,5 @@
-//! What an account has to be allowed for a statement. It is asked only for accounts that may not do everything,
-//! and names too much rather than too little: of a statement that is not understood, all tables that it could
-//! name.
+//! Computes the privileges that a statement requires, for accounts that do not have all of them. It
+//! errs on the side of too many: an unparsed statement requires them on every table it may name.
 
 mod definitions;
 mod indirect;
@@ -26,74 +25,72 @@ use shardline_model::{
 use sqlparser::ast::{Expr, Statement};
 use std::ops::ControlFlow;
 
-/// One thing that must be allowed.
+/// One privilege requirement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// These, on everything.
+    /// Global privileges.
     Everywhere(Privileges),
-    /// These, on a database.
+    /// Privileges on a database.
     Database {
-        /// The database.
+        /// The database name.
         name: String,
-        /// All of these.
+        /// The privileges, all of which are required.
         privileges: Privileges,
     },
-    /// These, on a table.
+    /// Privileges on a table.
     Table {
-        /// The table.
+        /// The table name.
         name: TableName,
-        /// All of these.
+        /// The privileges, all of which are required.
         privileges: Privileges,
     },
-    /// These, on a table or view that a temporary table of the same name does not stand in for.
+    /// Privileges on a table or view, even if a temporary table has the same name.
     BaseTable {
-        /// The table.
+        /// The table or view name.
         name: TableName,
-        /// All of these.
+        /// The privileges, all of which are required.
         privileges: Privileges,
     },
-    /// Any privilege on a table: its definition is shown.
+    /// Any privilege on a table, to show its definition.
     AnyOnTable {
-        /// The table.
+        /// The table name.
         name: TableName,
     },
-    /// SELECT on a table, or any privilege that is granted on the table itself: its columns or
-    /// indexes are listed.
+    /// SELECT or any table-level privilege on a table, to list its columns or indexes.
     Listing {
-        /// The table.
+        /// The table name.
         name: TableName,
     },
-    /// To be this account, or SUPER.
+    /// The session must be this account or have SUPER.
     Definer {
-        /// The account that an object is to belong to, or belongs to.
+        /// The object's current or new definer.
         account: String,
     },
-    /// What a view or stored function needs when the statement uses it.
+    /// A requirement of a view or stored function that the statement uses.
     Nested {
-        /// The definer who needs it; None for the session's account.
+        /// The definer who must satisfy it; None for the session's account.
         account: Option<String>,
-        /// The statement's view that leads to it.
+        /// The view in the statement that it arises from, if any.
         view: Option<TableName>,
-        /// What is needed.
+        /// The requirement itself.
         need: Box<Need>,
     },
-    /// Nothing of the client, but the backend connection needs its privileged role.
+    /// No client privilege, but the backend connection needs its privileged role.
     BackendRole,
     /// EXECUTE on a stored function.
     Function {
-        /// The function.
+        /// The function name.
         name: TableName,
     },
-    /// Any right in a database: its definitions are shown.
+    /// Any privilege in a database, to show its schema.
     Any {
-        /// The database.
+        /// The database name.
         database: String,
     },
 }
 
 impl Need {
-    /// Whether the backend account lacks it without its privileged role: global privileges, and the
-    /// `mysql` schema.
+    /// Whether the backend account needs its privileged role: global privileges, system schemas.
     pub fn needs_backend_role(&self) -> bool {
         match self {
             Self::BackendRole => true,
@@ -117,34 +114,34 @@ impl Need {
     }
 }
 
-/// The rights that lines of the form `SELECT, INSERT ON bank.*` give.
+/// Parses grant lines of the form `SELECT, INSERT ON bank.*`.
 ///
 /// # Errors
-/// A line is none.
+/// A line is invalid.
 pub fn of_lines(lines: &[impl AsRef<str>]) -> Result<Rights, Refusal> {
     session::account::rights(lines)
 }
 
-/// What `X509`, `SUBJECT '/CN=name'` and their kin ask of connections.
+/// Parses a REQUIRE option such as `X509` or `SUBJECT '/CN=name'`.
 ///
 /// # Errors
-/// The text asks for nothing that is known.
+/// The text is not a valid option.
 pub fn requirement(text: &str) -> Result<Requirement, Refusal> {
     let tokens = Lexer::tokenize(text.as_bytes(), SqlMode::default())?;
     let mut cursor = Cursor::new(&tokens);
     let requirement = session::account::requirement(&mut cursor)?;
-    if cursor.at_end() { Ok(requirement) } else { Err(cursor.unexpected("the end")) }
+    if cursor.at_end() { Ok(requirement) } else { Err(cursor.unexpected("no further text")) }
 }
 
-/// What a statement needs. `information_schema` is free: it shows definitions, not rows.
+/// Returns a statement's requirements. `information_schema` needs none, as it shows no rows.
 ///
 /// # Errors
-/// The text is no statement.
+/// The text is not a valid statement.
 pub fn needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Vec<Need>, Refusal> {
     Ok(stored::with_nested(own_needs(sql, view, catalog)?, view.sql_mode, catalog))
 }
 
-/// What a statement needs on the objects that it names itself.
+/// Returns the requirements on the objects that a statement names directly.
 fn own_needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Vec<Need>, Refusal> {
     let mut tokens = Lexer::tokenize(sql, view.sql_mode)?;
     while tokens.tokens.last().is_some_and(|token| token.kind == TokenKind::Semicolon) {
@@ -173,7 +170,7 @@ fn own_needs(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> Result<Ve
     Ok(asked.needs)
 }
 
-/// The text from a token on.
+/// Returns the SQL text from token `first` onwards.
 fn tokens_from<'a>(tokens: &Tokens<'a>, first: usize) -> &'a [u8] {
     match (tokens.get(first), tokens.last()) {
         (Some(first), Some(last)) => {
@@ -183,7 +180,7 @@ fn tokens_from<'a>(tokens: &Tokens<'a>, first: usize) -> &'a [u8] {
     }
 }
 
-/// How tables of `information_schema` begin that tell what other accounts do, or values of their rows.
+/// Prefixes of `information_schema` tables that expose other accounts' activity or row values.
 const OF_OTHERS: [&str; 5] =
     ["PROCESSLIST", "INNODB_", "CLIENT_STATISTICS", "USER_STATISTICS", "COLUMN_STATISTICS"];
 const DEFINITIONS: &str = "information_schema";
@@ -217,7 +214,7 @@ impl Asked<'_> {
         self.table(&name.database, &name.table, privileges);
     }
 
-    /// A table of the statement, by its own name and never by its alias.
+    /// Requires privileges on a table reference, by its real name and never by its alias.
     fn instance(&mut self, context: &Context<'_>, instance: &Instance, privileges: Privileges) {
         match instance.table_name(context.pieces) {
             Some(name) => self.table(&instance.database, &name, privileges),
@@ -235,7 +232,7 @@ impl Asked<'_> {
         }
     }
 
-    /// What a statement inside needs.
+    /// Adds the requirements of a nested statement.
     fn of_text(&mut self, sql: &[u8]) -> Result<(), Refusal> {
         for need in own_needs(sql, self.view, self.catalog)? {
             self.add(need);
@@ -243,7 +240,7 @@ impl Asked<'_> {
         Ok(())
     }
 
-    /// Queries and changes of rows.
+    /// Adds the requirements of a query or DML statement.
     fn of_rows(&mut self, tokens: &Tokens<'_>) {
         let pieces = Pieces::from_tokens(tokens);
         let context = Context { pieces: &pieces, view: self.view, catalog: self.catalog };
@@ -278,7 +275,7 @@ impl Asked<'_> {
         }
     }
 
-    /// All tables that a statement could name.
+    /// Requires privileges on every table that an unparsed statement may name.
     fn of_names(&mut self, context: &Context<'_>, privileges: Privileges) {
         for table in untold::tables(context) {
             self.table(&table.database, &table.name, privileges);
@@ -298,7 +295,7 @@ impl Asked<'_> {
         }
     }
 
-    /// Whether the name at a piece is that of such a table.
+    /// Whether the piece names one of the [`OF_OTHERS`] tables.
     fn tells_of_others(&self, pieces: &Pieces<'_>, index: usize) -> bool {
         let Some(name) = pieces.identifier(index) else { return false };
         let begins = |start: &&str| {
@@ -322,7 +319,7 @@ impl Asked<'_> {
         }
         if all().any(|index| pieces.are_words(index, &["ON", "DUPLICATE", "KEY"])) {
             privileges = privileges.union(Privileges::UPDATE);
-            // MariaDB asks for SELECT even if no column is read.
+            // MariaDB requires SELECT even if no column is read.
             if self.view.sql_mode.is_mariadb() {
                 privileges = privileges.union(Privileges::SELECT);
             }
@@ -347,7 +344,7 @@ impl Asked<'_> {
         }
         if all().any(|index| pieces.is_any_word(index, &["SELECT", "TABLE"])) {
             match context.facts() {
-                // The first one is the table that gets the rows.
+                // The first instance is the target table.
                 Ok((_, facts)) => {
                     for instance in facts.instances.iter().skip(1) {
                         self.instance(context, instance, Privileges::SELECT);
@@ -377,7 +374,7 @@ impl Asked<'_> {
         }
     }
 
-    /// UPDATE and DELETE.
+    /// Adds the requirements of an UPDATE or DELETE.
     fn of_change(&mut self, context: &Context<'_>) {
         let written = match context.pieces.is_word(0, "UPDATE") {
             true => Privileges::UPDATE,
@@ -439,7 +436,7 @@ impl Asked<'_> {
             SessionStatement::ExplainSharding { statement } => {
                 self.of_text(sql.get(statement.clone()).unwrap_or_default())?;
             }
-            // The condition is looked at when it runs, as a query.
+            // The condition is checked when it runs as a query.
             SessionStatement::ShowWhere { show, .. } => self.of_text(show)?,
             SessionStatement::ShowCreateTable { table } => self.of_shown_definition(table),
             SessionStatement::Temporary(statement) => {
@@ -489,7 +486,7 @@ impl Asked<'_> {
             | SessionStatement::ReadOperations { .. } => self.everywhere(Privileges::PROCESS),
             SessionStatement::TransactionResolve { .. }
             | SessionStatement::CallOperation { .. } => self.everywhere(Privileges::SUPER),
-            // What these may do depends on whose accounts, sessions and databases they name: the session looks.
+            // The session checks these: they depend on whose account, session or database is named.
             SessionStatement::Account(_)
             | SessionStatement::ShowGrants { .. }
             | SessionStatement::ShowSessions(_)
@@ -498,7 +495,7 @@ impl Asked<'_> {
             | SessionStatement::Kill { .. }
             // EXECUTE is checked as each procedure is entered, and its statements as they run.
             | SessionStatement::Call { .. }
-            // The text inside is looked at when it is prepared, and when it is executed.
+            // The inner statement is checked when it is prepared and when it is executed.
             | SessionStatement::Prepare { .. }
             | SessionStatement::Execute { .. }
             | SessionStatement::ExecuteImmediate { .. }
@@ -521,7 +518,7 @@ impl Asked<'_> {
     }
 }
 
-/// Whether a change looks at columns of the rows.
+/// Whether an UPDATE or DELETE reads any column.
 fn reads_columns(statement: &Statement) -> bool {
     statement
         .walk_expressions(|expr| match expr {

@@ -1,5 +1,5 @@
-//! Which shards a statement's tables can be on, given what is known of their keys and,
-//! when it is bound, the values of its literals and parameters.
+//! Shard pruning: determines the shards that a statement needs from its key predicates and the
+//! bound values of its literals and parameters.
 
 use crate::{
     bind::Facts,
@@ -15,10 +15,10 @@ use shardline_model::{
 use smallvec::SmallVec;
 use std::{borrow::Cow, collections::BTreeSet, ops};
 
-/// Most keys that the IN lists of a statement are multiplied out to.
+/// Maximum number of keys in the cross product of a statement's IN lists.
 pub(crate) const KEYS_MAX: usize = 4_096;
 
-/// The values of one execution.
+/// The literal and parameter values of one execution.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Values<'a> {
     pub(crate) sql: &'a [u8],
@@ -28,7 +28,7 @@ pub(crate) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    /// A value; None when it cannot be told.
+    /// Resolves a value; None if it cannot be evaluated.
     pub(crate) fn get(&self, value: ValueRef) -> Option<Literal<'a>> {
         match value {
             ValueRef::Null => Some(Literal::Null),
@@ -50,7 +50,7 @@ impl<'a> Values<'a> {
         }
     }
 
-    /// A row count of LIMIT.
+    /// Resolves a LIMIT row count.
     pub(crate) fn count(&self, value: ValueRef) -> Option<u64> {
         match self.get(value)? {
             Literal::Integer(number) => u64::try_from(number).ok(),
@@ -72,14 +72,14 @@ fn negated(literal: Literal<'_>) -> Option<Literal<'_>> {
     }
 }
 
-/// Where one sharded table's rows of interest can be.
+/// The shards that may hold the relevant rows of one sharded table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reach {
     /// No row can match.
     Nowhere,
-    /// All on one shard.
+    /// Exactly one shard.
     One(ShardId),
-    /// On any of these.
+    /// Any of these shards.
     Many(BTreeSet<ShardId>),
 }
 
@@ -93,24 +93,24 @@ impl Reach {
     }
 }
 
-/// What is known of the columns of a key.
+/// The predicates on the columns of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pins {
     pub(crate) key_types: SmallVec<[KeyType; 1]>,
-    /// For each column.
+    /// The predicates on each column.
     pub(crate) keys: SmallVec<[Vec<Predicate>; 1]>,
 }
 
-/// What is known of one sharded table instance.
+/// Routing information for one sharded table instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TableRoute {
     pub(crate) group: GroupId,
-    /// By the types of its own key columns: those of the group's first table may be narrower.
+    /// Uses this table's own key types; those of the group's first table may be narrower.
     pub(crate) pins: Pins,
 }
 
 impl TableRoute {
-    /// Where its rows of interest are.
+    /// Returns the shards that may hold the relevant rows.
     pub(crate) fn reach(&self, values: &Values<'_>, catalog: &Catalog) -> Reach {
         let Some(group) = catalog.groups.get(&self.group) else { return Reach::Nowhere };
         if let Some(shard) = self.one_key(values, group).or_else(|| group.placement.owner_of_all())
@@ -132,8 +132,7 @@ impl TableRoute {
         Reach::of(shards)
     }
 
-    /// The owner when each key column has exactly one predicate with one value. Nothing
-    /// is allocated for integers.
+    /// Fast path: the owner if each key column has exactly one value. No allocation for integers.
     fn one_key(&self, values: &Values<'_>, group: &ColocationGroup) -> Option<ShardId> {
         let Pins { key_types, keys } = &self.pins;
         if key_types.len() != keys.len() {
@@ -156,7 +155,7 @@ impl TableRoute {
 }
 
 impl Pins {
-    /// What is known of the shard key of a table instance.
+    /// Collects the shard key predicates of a table instance.
     pub(crate) fn of_shard_key(
         facts: &Facts,
         instance: usize,
@@ -165,7 +164,7 @@ impl Pins {
     ) -> Self {
         let slots = 0..sharding.key_columns.len();
         let keys = slots.map(|index| facts.conjuncts.of(KeySlot { instance, index })).collect();
-        // A valid catalog has a type for each; without them the table is everywhere.
+        // A valid catalog has a type for each column; without types, no shard is pruned.
         Self { key_types: table.key_types().unwrap_or_default().into(), keys }
     }
 
@@ -223,7 +222,7 @@ fn range_owners(
     high: Option<&Bound>,
 ) -> Option<BTreeSet<ShardId>> {
     let first = key_types.first()?;
-    // A limit of NULL matches nothing.
+    // A NULL bound matches nothing.
     let (mut null, mut inexact) = (false, false);
     let mut part = |bound: Option<&Bound>| -> ops::Bound<KeyPart> {
         let Some(bound) = bound else { return ops::Bound::Unbounded };
@@ -249,38 +248,38 @@ fn range_owners(
         return Some(BTreeSet::new());
     }
     if inexact {
-        // The limits of a BETWEEN decide together by which type it compares.
+        // Both bounds of a BETWEEN together determine the comparison type.
         return None;
     }
     Some(group.placement.owners_of_range(low.as_ref(), high.as_ref(), key_types))
 }
 
-/// Where all of a statement's tables are.
+/// Routing information for all tables of a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Route {
     /// Sharded tables.
     pub(crate) tables: Vec<TableRoute>,
-    /// Shards of single tables, without repetition.
+    /// The distinct shards of its single tables.
     pub(crate) homes: Vec<ShardId>,
     /// Broadcast tables are read.
     pub(crate) broadcast: bool,
 }
 
-/// What a route comes to.
+/// The result of evaluating a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Destination {
-    /// No table restricts it.
+    /// Any shard can run the statement.
     Anywhere,
-    /// One shard has all of it.
+    /// One shard holds all relevant rows.
     One(ShardId),
-    /// Several shards; the union of what sharded tables reach.
+    /// Several shards: the union over the sharded tables.
     Several(BTreeSet<ShardId>),
-    /// Tables on different shards, by what is where.
+    /// A single table and the other relevant rows are on different shards.
     Apart,
 }
 
 impl Route {
-    /// The route of all tables of a statement.
+    /// Builds the route for all tables of a statement.
     pub(crate) fn of(facts: &Facts) -> Self {
         let mut route = Self::default();
         for (instance, bound) in facts.instances.iter().enumerate() {
@@ -291,7 +290,7 @@ impl Route {
         route
     }
 
-    /// What calls reach matters too.
+    /// Adds the tables and sequences that function calls use.
     pub(crate) fn add_called(&mut self, called: Option<&Called>) {
         for table in called.iter().flat_map(|called| called.tables.iter().chain(&called.sequences))
         {
@@ -299,7 +298,7 @@ impl Route {
         }
     }
 
-    /// Any row of a table may matter.
+    /// Adds a table without any key predicate.
     pub(crate) fn add_whole(&mut self, table: &Table) {
         self.add(table, |_| {
             let key_types: SmallVec<_> = table.key_types().unwrap_or_default().into();
@@ -324,7 +323,7 @@ impl Route {
         }
     }
 
-    /// Where the statement can run.
+    /// Determines where the statement can run.
     pub(crate) fn destination(&self, values: &Values<'_>, catalog: &Catalog) -> Destination {
         let mut one = None;
         for home in &self.homes {
@@ -356,7 +355,7 @@ impl Route {
         match one {
             Some(shard) => Destination::One(shard),
             None if self.tables.is_empty() => Destination::Anywhere,
-            // No row can match: any shard that holds the tables says so.
+            // No row can match, so any shard that has the tables gives the right result.
             None => match catalog.shards.keys().next() {
                 Some(shard) => Destination::One(*shard),
                 None => Destination::Anywhere,

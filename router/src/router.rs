@@ -1,6 +1,5 @@
-//! The front door: a statement's text to its template. Known digests come from the plan
-//! cache; the others go to the recognisers and the planner. Session statements and
-//! schema changes with literals are recognised each time, since their plans hold values.
+//! The router's entry point: turns SQL text into a template, from the plan cache if possible. DDL
+//! and session statements with literals are parsed every time, since their plans embed values.
 
 pub use crate::session::{routine::pieces, set::check_charset};
 use crate::{
@@ -18,15 +17,15 @@ use crate::{
 use shardline_model::catalog::Catalog;
 use std::sync::Arc;
 
-/// Statements that servers prepare with parameters, and whose plans hold their values.
+/// Statements that servers can prepare with parameters, but whose plans embed the values.
 const HOLD_VALUES: [&str; 7] = ["SET", "SHOW", "KILL", "ANALYZE", "CREATE", "ALTER", "DROP"];
 
 /// Limits of a router.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RouterConfig {
-    /// Most plans in the cache.
+    /// Maximum number of cached plans.
     pub plans_max: usize,
-    /// Most bytes in the cache, about.
+    /// Approximate maximum size of the plan cache in bytes.
     pub plan_bytes_max: usize,
 }
 
@@ -36,14 +35,14 @@ impl Default for RouterConfig {
     }
 }
 
-/// Buffers that a session keeps from statement to statement.
+/// Buffers that a session reuses between statements.
 #[derive(Clone, Debug, Default)]
 pub struct Scratch {
     digest: Digest,
 }
 
 impl Scratch {
-    /// Empty buffers.
+    /// Creates empty buffers.
     pub fn new() -> Self {
         Self::default()
     }
@@ -59,22 +58,22 @@ impl Scratch {
     }
 }
 
-/// Plans statements, and remembers plans.
+/// Plans statements and caches the plans.
 #[derive(Debug)]
 pub struct Router {
     cache: PlanCache,
 }
 
 impl Router {
-    /// A router with an empty cache.
+    /// Creates a router with an empty cache.
     pub fn new(config: RouterConfig) -> Self {
         Self { cache: PlanCache::new(config.plans_max, config.plan_bytes_max) }
     }
 
-    /// The template of one statement; its literals are left in `scratch`.
+    /// Returns the template for one statement and leaves its literals in `scratch`.
     ///
     /// # Errors
-    /// What no values could make possible, with what to do instead.
+    /// The statement is refused regardless of its values.
     pub fn prepare(
         &self,
         sql: &[u8],
@@ -105,13 +104,13 @@ impl Router {
         Ok(template)
     }
 
-    /// How many plans are cached.
+    /// Number of cached plans.
     pub fn cached_plans(&self) -> usize {
         self.cache.len()
     }
 }
 
-/// Plans a statement that is not in the cache; also whether the plan may be kept.
+/// Plans a statement after a cache miss. The flag is true if the template may be cached.
 fn plan(
     sql: &[u8],
     view: &SessionView<'_>,
@@ -123,7 +122,7 @@ fn plan(
         tokens.tokens.pop();
     }
     if tokens.is_empty() {
-        // A text of comments alone, such as the first line of a dump, does nothing.
+        // A comment-only statement, such as the first line of a dump, is a no-op.
         let comment = !tokens.comments.is_empty();
         return if comment {
             Ok((fixed(nothing(), Touches::default(), digest), true))
@@ -134,8 +133,8 @@ fn plan(
     let several = tokens.iter().any(|token| token.kind == TokenKind::Semicolon);
     if several && !session::routine::is_block(&tokens) {
         return Err(Refusal::syntax(
-            "several statements stand in one text",
-            "send them one by one, or turn multi-statements on in the driver",
+            "the query contains multiple statements",
+            "send them separately, or enable multi-statements in the driver",
         ));
     }
     if tokens.has_encoded_names() {
@@ -152,7 +151,7 @@ fn plan(
             return Ok((template, keep));
         }
         Recognised::Plan(plan) => plan,
-        // Definitions are read from the servers, and sent to them again.
+        // Table definitions are read from the servers and sent back to them.
         Recognised::Ddl if !view.sql_mode.utf8_names => return Err(Refusal::of_encoded_name()),
         Recognised::Ddl => ddl::recognise(&tokens, view.database, catalog)?,
         Recognised::Prefixed { prefix, statement } => {
@@ -161,7 +160,7 @@ fn plan(
             );
         }
     };
-    // DDL and its comments are planned each time: a comment may hold the clause.
+    // DDL is never cached: a comment, which the digest ignores, may hold a sharding clause.
     let keep = digest.literals.is_empty() && matches!(plan, Plan::Session(_) | Plan::Single(_));
     let keep = keep
         && !matches!(plan, Plan::Session(crate::plan::SessionStatement::ExplainSharding { .. }));
@@ -172,13 +171,14 @@ fn fixed(plan: Plan, touches: Touches, digest: &Digest) -> Template {
     Template::of_plan(plan, touches, digest.parameters)
 }
 
-/// SET without assignments: the session says OK.
+/// Returns a no-op plan: a SET without assignments, to which the session replies OK.
 fn nothing() -> Plan {
     Plan::Session(crate::plan::SessionStatement::Set { assignments: Vec::new() })
 }
 
-/// What one shard runs as it is written goes there with its prefix. Else `EXPLAIN` goes to any, and so does `ANALYZE` of
-/// a query, which tells of the rows there; what `SET STATEMENT` sets is set by the session.
+/// Plans a prefixed statement. If one shard can run it unchanged, it goes there with its prefix.
+/// Otherwise `EXPLAIN` and `ANALYZE SELECT` go to any shard and describe only that shard's rows,
+/// and the session applies `SET STATEMENT` itself.
 fn prefixed(
     tokens: &Tokens<'_>,
     prefix: Prefix,
@@ -214,13 +214,13 @@ fn prefixed(
             Ok((session::any_shard(true), Touches::default(), Waits::new()))
         }
         (Ok(None), Prefix::Analyze) => Err(Refusal::not_supported(
-            "ANALYZE of a change needs a statement that one shard runs as it is written",
+            "ANALYZE of a write is supported only if one shard can run the statement unchanged",
             "use EXPLAIN SHARDING",
         )),
     }
 }
 
-/// The plan of the statement behind a prefix, when one shard runs its text unchanged.
+/// Plans the statement after a prefix; None unless one shard can run it unchanged.
 fn single_shard(
     tokens: &Tokens<'_>,
     statement: usize,
@@ -240,8 +240,8 @@ fn single_shard(
     let is_everything = catalog.table_locks.values().any(|lock| lock.everything);
     if !template.locked_tables().is_empty() || (is_everything && writes) {
         return Err(Refusal::not_supported(
-            "ANALYZE and SET STATEMENT do not wait for tables that a session has locked",
-            "send the statement without them, or wait until the tables are unlocked",
+            "ANALYZE and SET STATEMENT cannot wait for tables that a session has locked",
+            "remove the prefix, or retry after the tables are unlocked",
         ));
     }
     let input = BindInput {
@@ -353,7 +353,7 @@ mod tests {
             "USE _shardline",
         ] {
             let refusal = plan_of(&router, sql).unwrap_err();
-            assert!(refusal.reason.contains("Shardline's own"), "{sql}: {refusal:?}");
+            assert!(refusal.reason.contains("is reserved"), "{sql}: {refusal:?}");
         }
         assert!(plan_of(&router, "SELECT '_shardline'").is_ok());
     }

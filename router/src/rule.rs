@@ -1,5 +1,5 @@
-//! The sharding clause alone, as `cluster.yaml` writes it: `SHARD BY HASH (id)`, or
-//! shorter `hash(id)`, `broadcast`, `single on s1`.
+//! Parses the standalone sharding clauses of `cluster.yaml`: `SHARD BY HASH (id)`, or the short
+//! forms `hash(id)`, `broadcast` and `single on s1`.
 
 use crate::{
     clause,
@@ -7,11 +7,11 @@ use crate::{
     plan::{Refusal, ShardingClause},
 };
 
-/// Reads a rule's clause. A colocated table without a database gets an empty database
-/// name: it is in the database of the table that the rule is applied to.
+/// Parses a rule's clause. An unqualified COLOCATE table gets an empty database name, which stands
+/// for the database of the table that the rule is applied to.
 ///
 /// # Errors
-/// The text is no clause; the reason says where and why.
+/// The text is not a valid clause.
 pub fn parse(text: &str) -> Result<ShardingClause, Refusal> {
     clause::parse_alone(text.as_bytes(), SqlMode::default(), "")
 }

@@ -1,5 +1,5 @@
-//! `MATCH (..) AGAINST (..)`: its parts, and WITH QUERY EXPANSION over shards. InnoDB searches once more for all words of
-//! the rows that it has found; each shard would know only its own.
+//! Parses `MATCH (..) AGAINST (..)` and implements cross-shard WITH QUERY EXPANSION. InnoDB repeats
+//! the search with all words of the matched rows, and a shard would see only its own matches.
 
 use crate::{
     lexer::{SqlMode, TokenKind},
@@ -21,18 +21,18 @@ use std::{collections::BTreeSet, ops::Range, sync::Arc};
 /// The longest column list: a FULLTEXT key has at most 32 columns, each at most `d . t . c ,`.
 const COLUMN_PIECES_MAX: usize = 4 + 32 * 6;
 
-/// One search.
+/// One MATCH .. AGAINST expression.
 pub(crate) struct Match {
     start: usize,
     names: Vec<String>,
-    /// What its table is called, where it says that.
+    /// The table qualifier of its columns, if any.
     pub(crate) qualifier: Option<String>,
-    /// What is in the parentheses behind AGAINST.
+    /// The pieces inside the parentheses after AGAINST.
     pub(crate) against: Range<usize>,
 }
 
 impl Match {
-    /// The one whose word MATCH is at this piece.
+    /// Parses the expression whose MATCH keyword is at piece `start`.
     pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
         let is_against =
             |at: &usize| pieces.is_word(*at, "AGAINST") && pieces.is(at + 1, TokenKind::LeftParen);
@@ -54,17 +54,17 @@ impl Match {
         Some(Self { start, names, qualifier, against: word + 2..(end - 1).max(word + 2) })
     }
 
-    /// Those that are searched, as a list.
+    /// Returns the searched columns as a quoted, comma-separated list.
     pub(crate) fn columns(&self) -> String {
         self.names.iter().map(|name| quote_identifier(name)).collect::<Vec<_>>().join(",")
     }
 
-    /// Whether a table has them.
+    /// Whether `table` has all the searched columns.
     pub(crate) fn fits(&self, table: &Table) -> bool {
         self.names.iter().all(|name| table.column(name).is_some())
     }
 
-    /// The name of the nearest table that it may mean; None where no query names one.
+    /// Returns the nearest table that the search may refer to; None if no query names one.
     pub(crate) fn table(&self, pieces: &Pieces<'_>, fits: impl Fn(&str) -> bool) -> Option<String> {
         let meant = places::tables(pieces).into_iter().filter_map(|name| {
             let table = pieces.identifier(name.end - 1)?;
@@ -81,7 +81,7 @@ impl Match {
     }
 }
 
-/// How many queries and parentheses begin or end between two pieces, and not both.
+/// Counts the SELECTs and parentheses between two pieces, skipping balanced groups.
 fn distance(pieces: &Pieces<'_>, between: Range<usize>) -> (usize, usize) {
     let (mut at, mut queries, mut parentheses) = (between.start, 0, 0);
     while at < between.end {
@@ -99,7 +99,7 @@ fn distance(pieces: &Pieces<'_>, between: Range<usize>) -> (usize, usize) {
     (queries, parentheses)
 }
 
-/// The first search WITH QUERY EXPANSION in a sharded table.
+/// Finds the first WITH QUERY EXPANSION search on a sharded table.
 fn expanding(context: &Context<'_>) -> Option<(Match, Arc<Table>)> {
     let pieces = context.pieces;
     if !functions::are_any(pieces) || context.catalog.shards.len() == 1 {
@@ -119,25 +119,25 @@ fn expanding(context: &Context<'_>) -> Option<(Match, Arc<Table>)> {
     })
 }
 
-/// Refuses to plan a statement that has one.
+/// Returns [`OF_SEARCH`] if the statement needs query expansion first.
 pub(crate) fn check(context: &Context<'_>) -> Result<(), Refusal> {
     expanding(context).map_or(Ok(()), |_| {
         Err(Refusal::unless(
             Rewrite::ExpandSearch,
             "WITH QUERY EXPANSION would search each shard for other words",
-            "search twice",
+            "run the two searches separately",
         ))
     })
 }
 
-/// The two steps of such a search.
+/// The two steps of a cross-shard search WITH QUERY EXPANSION.
 #[derive(Debug)]
 pub struct Expansion<'a> {
-    /// What selects the texts that are found without expansion.
+    /// The first step: a query for the texts that match without expansion.
     pub query: Vec<u8>,
     sql: &'a [u8],
     mode: SqlMode,
-    /// Bytes of the parenthesis behind AGAINST, and of the words that say how to search.
+    /// Byte ranges of the parenthesis after AGAINST and of the search modifier.
     open: Range<usize>,
     modifier: Range<usize>,
 }
@@ -170,7 +170,7 @@ impl<'a> Expansion<'a> {
         })
     }
 
-    /// The statement that searches for the words of these texts too, which are UTF-8. Its parameters are the same.
+    /// Rewrites the statement to also search for the words in the UTF-8 `texts`. Keeps parameters.
     pub fn expanded<'t>(&self, texts: impl Iterator<Item = &'t [u8]>) -> Vec<u8> {
         let parts = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
         let words: BTreeSet<_> = texts.flat_map(|text| text.split(parts)).collect();

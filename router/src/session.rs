@@ -1,6 +1,6 @@
-//! Recognises the statements that are not planned: what the session does itself (SET,
-//! USE, transactions, KILL, some of SHOW), what any one shard answers, and what this
-//! version refuses. It works on tokens alone, since the parser knows too few of these.
+//! Recognizes statements that bypass the planner: those that the session executes (SET, USE,
+//! transactions, KILL, some SHOW), those that any shard can answer, and unsupported ones. It works
+//! on tokens, because sqlparser supports too few of them.
 
 pub(crate) mod account;
 mod lock;
@@ -21,26 +21,26 @@ use crate::{
     plan::{InsertId, Plan, Refusal, SessionStatement, ShardSql, Shown, Single, Target, Traits},
 };
 
-/// What a statement is, by its first words.
+/// The class of a statement, determined from its leading keywords.
 #[derive(Clone, Debug, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "it lives for one call")]
+#[expect(clippy::large_enum_variant, reason = "the value is short-lived")]
 pub(crate) enum Recognised {
-    /// Planned already.
+    /// A finished plan.
     Plan(Plan),
-    /// A prefix before a statement that is to be planned.
+    /// A prefix followed by a statement that needs planning.
     Prefixed {
-        /// What it is.
+        /// The kind of prefix.
         prefix: Prefix,
         /// The statement's first token.
         statement: usize,
     },
     /// A schema change, for the DDL recogniser.
     Ddl,
-    /// A query or a change of rows, for the planner.
+    /// A query or DML statement, for the planner.
     Statement,
 }
 
-/// What stands before a statement.
+/// A prefix that wraps another statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prefix {
     /// EXPLAIN: nothing is executed.
@@ -51,7 +51,7 @@ pub(crate) enum Prefix {
     Set,
 }
 
-/// Tells what kind of statement this is. `tokens` has no trailing semicolon and is not empty.
+/// Classifies a statement. `tokens` must be non-empty and have no trailing semicolon.
 pub(crate) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -107,7 +107,8 @@ pub(crate) fn recognise(
         b"SHOW" => show::recognise(&mut cursor, database),
         b"USE" => {
             cursor.index += 1;
-            let database = cursor.identifier().ok_or_else(|| cursor.unexpected("a database"))?;
+            let database =
+                cursor.identifier().ok_or_else(|| cursor.unexpected("a database name"))?;
             end(&cursor)?;
             session(SessionStatement::Use { database })
         }
@@ -128,13 +129,13 @@ pub(crate) fn recognise(
             Some(statement) => session(statement),
             None => Err(refused::statement(&cursor)
                 .err()
-                .unwrap_or_else(|| cursor.unexpected("another statement"))),
+                .unwrap_or_else(|| cursor.unexpected("a supported statement"))),
         },
         _ => {
             refused::statement(&cursor)?;
             Err(Refusal::syntax(
-                format!("no statement starts with {}", cursor.shown()),
-                "check the spelling; docs/sql-surface.md lists what is understood",
+                format!("unknown statement starting with {}", cursor.shown()),
+                "check the spelling; docs/reference/sql.md lists the supported statements",
             ))
         }
     }?;
@@ -143,14 +144,14 @@ pub(crate) fn recognise(
         matches!(recognised, Recognised::Plan(Plan::Session(SessionStatement::Call { .. })));
     if parameters && !is_call && matches!(recognised, Recognised::Plan(Plan::Session(_))) {
         return Err(Refusal::not_supported(
-            "a parameter (?) stands in a statement that the session itself handles",
-            "write the value into the statement's text",
+            "parameters (?) are not supported in statements that the proxy executes itself",
+            "replace the parameter with a literal",
         ));
     }
     Ok(recognised)
 }
 
-/// The statement as it is, on any one shard.
+/// Returns a plan that runs the statement unchanged on any shard.
 pub(crate) fn any_shard(returns_rows: bool) -> Plan {
     Plan::Single(Single {
         target: Target::Any,
@@ -166,7 +167,7 @@ fn end(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
 
 fn transaction(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     let name = |cursor: &mut Cursor<'_, '_>| {
-        let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a savepoint's name"))?;
+        let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a savepoint name"))?;
         end(cursor).map(|()| name)
     };
     if cursor.accept("SAVEPOINT") {
@@ -242,8 +243,8 @@ fn kill(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     }
     let Some(id) = cursor.integer() else {
         return Err(Refusal::not_supported(
-            format!("KILL takes a connection's number here, not {}", cursor.shown()),
-            "look the number up with SHOW PROCESSLIST",
+            format!("KILL requires a numeric connection id, not {}", cursor.shown()),
+            "find the id with SHOW PROCESSLIST",
         ));
     };
     end(cursor)?;
@@ -291,13 +292,13 @@ fn explain(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Recogn
         return Ok(Recognised::Prefixed { prefix, statement });
     }
     if analyze || cursor.tokens.identifier(statement).is_none() {
-        return Err(cursor.unexpected("a statement or a table"));
+        return Err(cursor.unexpected("a statement or a table name"));
     }
     let shown = Shown::Columns(cursor.table(database)?);
     Ok(Recognised::Plan(Plan::Session(SessionStatement::ShowDefinitions(shown))))
 }
 
-/// Whether the planner plans what begins with this token: a query or a change of rows.
+/// Whether a query or DML statement starts at token `first`.
 pub(crate) fn is_planned(tokens: &Tokens<'_>, first: usize) -> bool {
     let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH", "VALUES"];
     tokens.kind(first) == Some(TokenKind::LeftParen)
@@ -307,8 +308,8 @@ pub(crate) fn is_planned(tokens: &Tokens<'_>, first: usize) -> bool {
 fn explain_sharding(cursor: &mut Cursor<'_, '_>) -> Result<Recognised, Refusal> {
     if cursor.accept("FORMAT") {
         return Err(Refusal::not_supported(
-            "EXPLAIN SHARDING has one format in this version",
-            "leave FORMAT out",
+            "EXPLAIN SHARDING does not support FORMAT",
+            "remove the FORMAT option",
         ));
     }
     let (Some(first), Some(last)) = (cursor.tokens.get(cursor.index), cursor.tokens.last()) else {

@@ -1,6 +1,5 @@
-//! Text for the shards: the client's own bytes with pieces replaced. Copies are made
-//! piece by piece, so that a comment can never be cut in two; where two pieces stood
-//! side by side they still do.
+//! Builds the SQL for shards from the client's bytes, with some pieces replaced. Text is copied
+//! piece by piece, so a comment is never split and adjacent pieces stay adjacent.
 
 use crate::{
     lexer::{SqlMode, TokenKind},
@@ -10,10 +9,10 @@ use data_encoding::{HEXLOWER, HEXUPPER};
 use shardline_model::key::Literal;
 use std::ops::Range;
 
-/// What edits usually add to a text.
+/// Typical number of bytes that edits add.
 const EDITS_BYTES: usize = 32;
 
-/// Behind a number it shows as many decimals as all servers can.
+/// Appended to a number, yields the most decimal places that all servers support.
 pub(crate) const ALL_DIGITS: &[u8] = b"+0.000000000000000000000000000000";
 
 /// A replacement of pieces. An empty range inserts before its start.
@@ -23,8 +22,8 @@ pub(crate) struct Edit {
     pub(crate) text: Vec<u8>,
 }
 
-/// Edits in the order of their places, so that a text with one in each of many rows is made in one pass. They do not overlap; those
-/// at one place keep the order in which they came.
+/// Non-overlapping edits sorted by position, so that a large multi-row statement is built in one
+/// pass. Edits at the same position keep their insertion order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Edits(Vec<Edit>);
 
@@ -49,28 +48,28 @@ impl Edits {
         self.0.retain(keep);
     }
 
-    /// Takes out those that replace nothing.
+    /// Removes and returns the pure insertions.
     pub(crate) fn take_insertions(&mut self) -> Vec<Edit> {
         self.0.extract_if(.., |edit| edit.pieces.is_empty()).collect()
     }
 }
 
-/// Pieces, edited and with parameters written out.
+/// Renders pieces with edits applied and parameters substituted.
 pub(crate) struct Splicer<'a> {
     pub(crate) pieces: &'a Pieces<'a>,
     pub(crate) edits: Edits,
-    /// Values for `?`; None leaves them.
+    /// Values for `?`; None keeps the placeholders.
     pub(crate) params: Option<&'a [Literal<'a>]>,
 }
 
 impl<'a> Splicer<'a> {
-    /// The same with more edits, which come before others at the same place.
+    /// Returns a copy with more edits, which precede existing ones at the same position.
     pub(crate) fn with(&self, more: Vec<Edit>) -> Splicer<'a> {
         let edits: Vec<Edit> = more.into_iter().chain(self.edits.0.iter().cloned()).collect();
         Splicer { pieces: self.pieces, edits: edits.into(), params: self.params }
     }
 
-    /// Appends a copy of `range`. Insertions at the range's end belong to it.
+    /// Appends the edited text of `range`, including insertions at its end.
     pub(crate) fn copy(&self, range: Range<usize>, text: &mut Vec<u8>) {
         let mut index = range.start;
         let mut edits = self.edits.0.as_slice();
@@ -99,7 +98,7 @@ impl<'a> Splicer<'a> {
         }
     }
 
-    /// A copy of `range`.
+    /// Returns the edited text of `range`.
     pub(crate) fn text(&self, range: Range<usize>) -> Vec<u8> {
         let bytes = self.pieces.end_of(range.end).saturating_sub(self.pieces.start_of(range.start));
         let mut text = Vec::with_capacity(bytes + EDITS_BYTES);
@@ -132,7 +131,7 @@ impl<'a> Splicer<'a> {
         }
     }
 
-    /// The comment with hints for the optimizer, behind the verb.
+    /// Returns the optimizer hint comment that follows the first keyword.
     fn hints(&self) -> Option<&[u8]> {
         let gap = self.pieces.sql.get(self.pieces.end_of(1)..self.pieces.start_of(1))?;
         let end = gap.windows(2).position(|two| two == b"*/")? + 2;
@@ -146,14 +145,14 @@ fn space(text: &mut Vec<u8>) {
     }
 }
 
-/// A value as SQL that gives the same value on the server.
+/// Renders a value as an SQL literal.
 pub fn literal_text(literal: &Literal<'_>, mode: SqlMode) -> Vec<u8> {
     let mut text = Vec::new();
     write_literal(literal, mode.no_backslash_escapes, &mut text);
     text
 }
 
-/// Appends a value as SQL that gives the same value on the server.
+/// Appends a value as an SQL literal.
 pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut Vec<u8>) {
     match literal {
         Literal::Null => text.extend_from_slice(b"NULL"),
@@ -173,7 +172,7 @@ pub(crate) fn write_literal(literal: &Literal<'_>, no_escapes: bool, text: &mut 
     }
 }
 
-/// UTF-8 as a string that reads alike in every session.
+/// Renders UTF-8 text as a literal that is independent of session settings.
 pub fn utf8_literal(text: impl AsRef<[u8]>) -> String {
     format!("_utf8mb4 x'{}'", HEXLOWER.encode(text.as_ref()))
 }

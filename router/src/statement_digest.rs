@@ -1,24 +1,24 @@
-//! What a statement is called by in statistics.
+//! The identity of a statement in statistics.
 
 use std::sync::Arc;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// What a statement is called by in statistics: its text without values, and its database.
+/// Identifies a statement in statistics by its normalized text and database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StatementDigest {
-    /// A hash of the whole of both.
+    /// A hash of the untruncated text and the database.
     pub key: u64,
-    /// The text, cut; values are marks.
+    /// The normalized text, truncated; markers replace the values.
     pub text: Arc<str>,
-    /// The database.
+    /// The session's current database, if any.
     pub database: Option<Arc<str>>,
 }
 
-/// The longest text of a [`StatementDigest`], in bytes.
+/// Maximum length of a [`StatementDigest`]'s text, in bytes.
 const DIGEST_TEXT_BYTES_MAX: usize = 1_024;
 
 impl StatementDigest {
-    /// Of a normalised text and the current database.
+    /// Builds the digest from a normalized text and the current database.
     pub fn new(text: &[u8], database: Option<&str>) -> Self {
         let seed = xxh3_64(database.unwrap_or_default().as_bytes());
         let cut = &text[..text.len().min(DIGEST_TEXT_BYTES_MAX)];

@@ -1,6 +1,5 @@
-//! Templates: statements planned once for a digest, and bound to the literals and
-//! parameters of each execution. Binding a statement that one shard answers by one
-//! integer key allocates nothing.
+//! Templates: a statement is planned once per digest, then bound to the literals and parameters of
+//! each execution. Binding a single-shard statement with one integer key does not allocate.
 
 use crate::{
     conjunct::ValueRef,
@@ -41,14 +40,13 @@ pub use crate::{
     statement_digest::StatementDigest,
 };
 
-/// Where a literal stands in a statement's text, in the text's order.
+/// The location of a literal in a statement's SQL text.
 pub use crate::lexer::LiteralSpan;
 
-/// Where a query leaves what it has given LAST_INSERT_ID(), unless each of its rows does that.
+/// Receives a query's LAST_INSERT_ID(expr) value, unless the call is evaluated per row.
 pub const INSERT_ID_VARIABLE: &str = "@_shardline_insert_id";
 
-/// What the session contributes to an execution: the answers of the functions that a
-/// shared connection to a shard cannot give.
+/// Session values for functions and variables that a pooled shard connection cannot provide.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SessionValues {
     /// CONNECTION_ID().
@@ -63,7 +61,7 @@ pub struct SessionValues {
     pub current_role: Option<String>,
     /// `sql_select_limit`, when the session has set it.
     pub select_limit: Option<u64>,
-    /// A merge was given up before its first row: the statement is planned without.
+    /// A merge failed before its first row, so the statement falls back to a compute plan.
     pub is_unmerged: bool,
     /// FOUND_ROWS().
     pub found_rows: u64,
@@ -77,55 +75,54 @@ pub struct SessionValues {
     pub read_consistency: &'static str,
     /// `shardline_read_from`.
     pub read_from: &'static str,
-    /// `@@socket`: the proxy's own; empty when it has none.
+    /// `@@socket`: the proxy's socket path; empty if it has none.
     pub socket: Arc<str>,
-    /// `@@port`: the proxy's own.
+    /// `@@port`: the proxy's port.
     pub port: u16,
 }
 
 /// One execution of a template.
 #[derive(Clone, Debug)]
 pub struct BindInput<'a> {
-    /// The statement's text, of the same fingerprint as the template's.
+    /// The SQL text, which has the same fingerprint as the template's.
     pub sql: &'a [u8],
-    /// Its literals.
+    /// The literals in `sql`.
     pub literals: &'a [LiteralSpan],
-    /// The parameters of a prepared statement, one for each `?`; None for a text that
-    /// the client sent by itself.
+    /// The parameters of a prepared statement, one per `?`; None for a plain query.
     pub params: Option<&'a [Literal<'a>]>,
     /// The session's values.
     pub session: &'a SessionValues,
-    /// The snapshot that the template was made from.
+    /// The catalog snapshot that the template was planned against.
     pub catalog: &'a Catalog,
-    /// Sequence numbers, when [`BindError::NeedsIds`] asked for them.
+    /// The reserved ids, after [`BindError::NeedsIds`] requested them.
     pub ids: Option<Range<u64>>,
 }
 
-/// Why a template gives no plan yet, or none at all.
+/// Why binding a template produced no plan.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum BindError {
-    /// Sequence numbers are needed first: reserve them and bind again.
-    #[error("the statement needs {count} sequence numbers of table {table}")]
+    /// Ids are needed first: reserve them and bind again.
+    #[error("the statement needs {count} generated ids for table {table}")]
     NeedsIds {
         /// The sequence's table.
         table: TableId,
-        /// How many, consecutive.
+        /// Number of consecutive ids.
         count: u64,
-        /// They must be higher than this, which another row of the statement has; mostly 0.
+        /// The ids must exceed this explicit id from another row of the statement; usually 0.
         above: u64,
     },
-    /// The values make the statement one that cannot be done.
+    /// The statement is refused for these values.
     #[error("{}", .0.reason)]
     Refused(Refusal),
 }
 
-/// A statement whose place no value decides.
+/// A statement whose target shard does not depend on its values.
 #[derive(Debug)]
 pub(crate) struct Fixed {
     pub(crate) target: Target,
     pub(crate) traits: Traits,
     pub(crate) insert_id: InsertId,
-    /// What is `named` in [`InsertId::IfGenerated`].
+    /// The source of `named` in [`InsertId::IfGenerated`].
     pub(crate) named_id: Option<ValueRef>,
     pub(crate) touching: Touching,
 }
@@ -136,7 +133,7 @@ impl Fixed {
             return self.insert_id;
         };
         let named = match self.named_id.and_then(|value| values.get(value)) {
-            // A server tells a negative one as the same 64 bits.
+            // A server reports a negative id as the same 64 bits, unsigned.
             Some(Literal::Integer(number)) => number as u64,
             Some(Literal::Text(text)) => text.parse().unwrap_or(0),
             _ => 0,
@@ -145,16 +142,16 @@ impl Fixed {
     }
 }
 
-/// What is known of a statement before its values.
+/// The value-independent form of a statement's plan.
 #[derive(Debug)]
 pub(crate) enum Form {
     Fixed(Fixed),
     Read(ReadForm),
     Insert(InsertForm),
     Modify(ModifyForm),
-    /// Its rows are brought to one server, whatever its values.
+    /// A staged write, regardless of its values.
     Rehearse(Box<RehearsalForm>),
-    /// The rows of a file that the client sends.
+    /// LOAD DATA LOCAL.
     Load(Box<LoadForm>),
     /// A plan that is the same for every execution.
     Whole(Plan, Touching),
@@ -170,7 +167,7 @@ pub struct Template {
     mode: SqlMode,
     traits: Traits,
     holds: Holds,
-    /// What an account needs for it, once it was asked for.
+    /// The required privileges, computed on first use.
     needs: OnceLock<Box<[Need]>>,
     reads_clock: OnceLock<bool>,
 }
@@ -197,9 +194,8 @@ impl Template {
         Self { digest, form, calls, parameter_count, mode, traits, holds, needs, reads_clock }
     }
 
-    /// A template of a plan that no value changes: schema changes and statements of the
-    /// session. It is good for texts with the same literals only. `touches` is what it
-    /// writes or locks.
+    /// Wraps a finished plan, as for DDL and session statements. The template is valid only for
+    /// texts with the same literals. `touches` is the plan's write set and lock set.
     pub fn of_plan(plan: Plan, touches: Touches, parameter_count: usize) -> Self {
         let traits = match &plan {
             Plan::Single(single) => single.traits,
@@ -228,17 +224,17 @@ impl Template {
         }
     }
 
-    /// The same, called by something.
+    /// Attaches the digest used in statistics.
     pub(crate) fn named(self, digest: StatementDigest) -> Self {
         Self { digest, ..self }
     }
 
-    /// What it is called by in statistics.
+    /// Returns the digest that identifies the statement in statistics.
     pub fn digest(&self) -> &StatementDigest {
         &self.digest
     }
 
-    /// The same, for a plan whose execution waits for moves.
+    /// Attaches the moves that the plan must wait for.
     pub(crate) fn waiting(mut self, waits: Waits) -> Self {
         self.holds.known = Some(waits).filter(|waits| !waits.is_empty());
         self
@@ -251,68 +247,67 @@ impl Template {
         Some((*rewrite, refusal))
     }
 
-    /// Whether units of its tables are held, so that [`Template::waits`] may say something.
+    /// Whether units of its tables are held, so that [`Template::waits`] may be non-empty.
     #[inline]
     pub fn may_wait(&self) -> bool {
         !self.holds.is_empty()
     }
 
-    /// Whether units of its tables have come to another shard, so that [`Template::arrived`] may
-    /// say something.
+    /// Whether units of its tables were cut over, so that [`Template::arrived`] may be non-empty.
     #[inline]
     pub fn may_have_arrived(&self) -> bool {
         self.holds.has_arrived()
     }
 
-    /// The moves by which units that this execution touches came to their shard: a snapshot of
-    /// that shard from before does not have all of their rows.
+    /// Returns the moves that brought this execution's units to their shard. An older snapshot of
+    /// that shard lacks some of their rows.
     pub fn arrived(&self, input: &BindInput<'_>, plan: &Plan) -> Waits {
         self.holds.arrived(&self.form, input, &self.values(input), plan)
     }
 
-    /// The moves that hold units which this execution touches: it waits until they are done
-    /// or taken back, and is then planned anew. `input` and `plan` are as in [`Template::bind`].
+    /// Returns the moves that hold this execution's units. It waits for their cutover or release
+    /// and is then replanned. `input` and `plan` are as in [`Template::bind`].
     pub fn waits(&self, input: &BindInput<'_>, plan: &Plan) -> Waits {
         self.holds.waits(&self.form, input, &self.values(input), plan)
     }
 
-    /// What is to be asked of a global index before this execution.
+    /// Returns the global index lookup to run before this execution, if any.
     pub fn lookup(&self, input: &BindInput<'_>) -> Option<Box<Lookup>> {
         let Form::Read(form) = &self.form else { return None };
         form.lookup.as_ref()?.bind(&self.values(input), input.catalog)
     }
 
-    /// Tables that it may name and that sessions have locked.
+    /// Returns the tables that it may reference and that some session has locked.
     pub fn locked_tables(&self) -> &[TableId] {
         &self.holds.locked
     }
 
-    /// Those of the locked tables that it may change.
+    /// Returns the locked tables that it may change.
     pub fn locked_written_tables(&self) -> &[TableId] {
         &self.holds.locked_written
     }
 
-    /// What an account must be allowed for it. The text, the view and the catalog are those that it was made from, or
-    /// others of the same kind.
+    /// Returns the required privileges. The arguments must be those that the template was planned
+    /// with, or equivalent ones.
     pub fn needs(&self, sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> &[Need] {
         self.needs.get_or_init(|| {
-            // What nobody understands is for those who may do everything.
+            // A statement that cannot be analyzed requires all privileges.
             let unknown = |_| vec![Need::Everywhere(Privileges::ALL)];
             rights::needs(sql, view, catalog).unwrap_or_else(unknown).into()
         })
     }
 
-    /// How many `?` it has.
+    /// Number of `?` parameters.
     pub fn parameter_count(&self) -> usize {
         self.parameter_count
     }
 
-    /// What it does.
+    /// Returns the statement's side effects.
     pub fn traits(&self) -> Traits {
         self.traits
     }
 
-    /// The databases of the tables that it writes or locks, or reads while there are guards.
+    /// Returns the databases that it writes or locks, or reads while a guard is active.
     pub fn touched_databases(&self) -> &[Arc<str>] {
         &self.touching().databases
     }
@@ -329,8 +324,8 @@ impl Template {
         }
     }
 
-    /// What one execution writes or locks, or reads while there are guards; `input` is as [`Template::bind`] made a plan of
-    /// it, with the sequence numbers.
+    /// Returns the rows that one execution writes or locks, or reads while a guard is active.
+    /// `input` is the one passed to [`Template::bind`], including the ids.
     pub fn touches(&self, input: &BindInput<'_>) -> Touches {
         let values = self.values(input);
         self.touching().touches(&values, input.catalog, || match &self.form {
@@ -344,7 +339,7 @@ impl Template {
         })
     }
 
-    /// Whether it is good for other texts of its digest: that of a file's format is not.
+    /// Whether the template is valid for other texts with its digest; LOAD DATA's is not.
     pub(crate) fn is_reusable(&self) -> bool {
         !matches!(self.form, Form::Load(_))
     }
@@ -358,11 +353,10 @@ impl Template {
         Values { sql: input.sql, mode: self.mode, literals: input.literals, params }
     }
 
-    /// The plan for one execution.
+    /// Returns the plan for one execution.
     ///
     /// # Errors
-    /// [`BindError::NeedsIds`] asks the caller for sequence numbers;
-    /// [`BindError::Refused`] says why these values cannot be used.
+    /// [`BindError::NeedsIds`] if ids must be reserved first, or [`BindError::Refused`].
     pub fn bind(&self, input: &BindInput<'_>) -> Result<Plan, BindError> {
         let values = self.values(input);
         let editor = Editor { template: self, input };
@@ -391,7 +385,7 @@ impl Template {
     ) -> Result<Plan, BindError> {
         let refusal = match planner::insert::bind::bind(form, input, values, editor) {
             Err(BindError::Refused(refusal)) if refusal.is_of_shards() => refusal,
-            // IGNORE gives a key without a value one.
+            // IGNORE supplies a default for a missing or NULL key.
             Err(BindError::Refused(refusal @ Refusal { code: 1048 | 1364, .. }))
                 if form.may_keep_rows =>
             {
@@ -401,7 +395,7 @@ impl Template {
         };
         let refused = |refusal: Refusal| BindError::Refused(refusal);
         if form.ids_only_generated {
-            // Whoever inserts the rows.
+            // The check for explicit ids applies to staged writes too.
             planner::insert::ids::row_ids(form, input, values)?;
         }
         let pieces = editor.pieces().map_err(refused)?;
@@ -457,7 +451,7 @@ impl Template {
         if shards.is_empty() {
             let refusal = Refusal::not_supported(
                 "the statement's tables are on different shards",
-                "change one table at a time, by values read before",
+                "read the values first, then change one table at a time",
             );
             return otherwise(refusal, false);
         }
@@ -483,7 +477,7 @@ impl Template {
     }
 }
 
-/// The text of each shard: one for all that hold no rows of others.
+/// Builds each shard's statement. Shards that need no ownership filter share one text.
 fn parts(
     shards: impl IntoIterator<Item = ShardId>,
     strangers: &Strangers,
@@ -501,7 +495,7 @@ fn parts(
     shards.into_iter().map(&mut part).collect()
 }
 
-/// A parameter's value as SQL.
+/// Renders a parameter value as an SQL literal.
 pub fn written(literal: &Literal<'_>, mode: SqlMode) -> Vec<u8> {
     let mut text = Vec::new();
     crate::splice::write_literal(literal, mode.no_backslash_escapes, &mut text);

@@ -1,10 +1,9 @@
-//! What a statement writes or locks, for distributed transactions: the keys that an
-//! undecided transaction keeps from others, and that a writer must find free. It is asked
-//! for beside the plan, and only while it can matter, so that plain statements pay nothing.
-//! Of statements that only read it is known while the catalog has a guard: a reader may want
-//! to see no row of an undecided transaction.
+//! Write sets and lock sets for distributed transactions: the keys that an in-doubt transaction
+//! protects and that a writer must find free. They are computed apart from the plan and only on
+//! demand, so ordinary statements pay nothing. Read sets are available while the catalog has a
+//! guard, because a reader may need to avoid the rows of in-doubt transactions.
 //!
-//! Leaving a key out would be wrong; naming too much only makes others wait.
+//! Omitting a key is incorrect; including extra keys only makes other sessions wait.
 
 pub(crate) mod insert;
 #[cfg(test)]
@@ -27,29 +26,28 @@ use smallvec::SmallVec;
 use sqlparser::ast::Expr;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The rows that one execution of a statement writes, or locks by `FOR UPDATE`,
-/// `FOR SHARE` or `LOCK IN SHARE MODE`; those that it reads while the catalog has a guard.
+/// The rows that one execution writes or locks (`FOR UPDATE`, `FOR SHARE`, `LOCK IN SHARE MODE`),
+/// or reads while the catalog has a guard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Touches {
-    /// The databases of their tables, without repetition.
+    /// The distinct databases of their tables.
     pub databases: SmallVec<[Arc<str>; 1]>,
-    /// The tables that it may write: what a transaction over several shards must be able to
-    /// undo. Not those that it only locks.
+    /// The tables that it may write, not just lock: a distributed transaction may compensate them.
     pub tables: SmallVec<[Arc<TableName>; 1]>,
-    /// The rows; every space once.
+    /// The rows, with one entry per key space.
     pub rows: Vec<TouchedRows>,
 }
 
-/// Rows of one space.
+/// Rows in one key space.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TouchedRows {
-    /// What the keys are unique in.
+    /// The key space.
     pub space: Space,
-    /// Which rows.
+    /// The keys of the rows.
     pub keys: Keys,
 }
 
-/// What keys are unique in.
+/// A key space: the scope within which keys identify rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Space {
     /// The tables of a colocation group; keys are shard keys.
@@ -58,27 +56,26 @@ pub enum Space {
     Table(TableId),
 }
 
-/// Rows by their keys.
+/// A set of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// These, in ascending order and each once; none when no row can match.
+    /// These distinct keys, in ascending order; empty if no row can match.
     Listed(Vec<TouchedKey>),
-    /// Any rows of the space.
+    /// Any key in the space.
     Unpinned,
 }
 
-/// One key.
+/// One key and the shard that owns it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TouchedKey {
-    /// `shardline_model::hash::canonical_text` of the key: values that the columns'
-    /// collations call equal have the same.
+    /// The key's canonical text, which is the same for values that their collations treat as equal.
     pub canonical_text: Vec<u8>,
-    /// The shard that the row belongs to; None for a broadcast table, whose rows are on all.
+    /// The owning shard; None for a broadcast table, whose rows are on every shard.
     pub owner: Option<ShardId>,
 }
 
 impl TouchedRows {
-    /// Rows of a table by their keys; any of it without.
+    /// Builds the rows of a table from their keys; None means any row.
     pub(crate) fn of_table(
         table: &Table,
         keys: Option<Vec<Key>>,
@@ -91,7 +88,7 @@ impl TouchedRows {
 }
 
 impl Touches {
-    /// Rows of one table, which are written.
+    /// Builds the write set for rows of one table.
     pub(crate) fn of_rows(table: &Table, rows: TouchedRows) -> Self {
         Self {
             databases: SmallVec::from_iter([database(table)]),
@@ -100,7 +97,7 @@ impl Touches {
         }
     }
 
-    /// The same for any rows of its spaces.
+    /// Widens the set to every row of its key spaces.
     pub fn unpinned(mut self) -> Self {
         self.rows.iter_mut().for_each(|rows| rows.keys = Keys::Unpinned);
         self
@@ -122,7 +119,7 @@ impl Touches {
     }
 }
 
-/// What is known of the rows before a statement's values.
+/// The value-independent form of a statement's write set and lock set.
 #[derive(Debug, Default)]
 pub(crate) struct Touching {
     /// The databases of the tables that are written or locked.
@@ -135,26 +132,26 @@ pub(crate) struct Touching {
 enum Rows {
     #[default]
     None,
-    /// Rows that conditions choose.
+    /// Rows selected by conditions.
     Chosen(Vec<Chosen>),
-    /// New rows of a table whose INSERT is not placed by the cluster: read from the text.
+    /// Rows of an INSERT that the cluster does not route; their keys are parsed from the text.
     InText(Arc<Table>),
-    /// New rows that the form of an INSERT knows.
+    /// Rows listed in the INSERT's form.
     InForm,
-    /// Known already.
+    /// Precomputed rows.
     Told(Vec<TouchedRows>),
 }
 
-/// Rows of one table that a condition chooses.
+/// Rows of one table that a condition selects.
 #[derive(Debug)]
 struct Chosen {
     space: Space,
     home: Home,
-    /// None when nothing is known of its key.
+    /// The key predicates; None means any row.
     pins: Option<Pins>,
 }
 
-/// Where the rows of a key are.
+/// How the owner of a key is determined.
 #[derive(Clone, Copy, Debug)]
 enum Home {
     Group(GroupId),
@@ -171,7 +168,7 @@ impl Home {
         }
     }
 
-    /// Keys with their owners. A key that no shard owns is that of no row.
+    /// Pairs keys with their owners. A key that no shard owns matches no row and is dropped.
     fn listed(self, keys: &[Key], key_types: &[KeyType], catalog: &Catalog) -> Keys {
         if keys.len() > KEYS_MAX {
             return Keys::Unpinned;
@@ -192,7 +189,7 @@ impl Home {
     }
 }
 
-/// The space of a table's keys.
+/// Returns a table's key space.
 pub(crate) fn space_of(table: &Table) -> Space {
     match &table.kind {
         TableKind::Sharded(sharding) => Space::Group(sharding.group),
@@ -200,28 +197,28 @@ pub(crate) fn space_of(table: &Table) -> Space {
     }
 }
 
-/// A statement whose rows a condition chooses, as far as its rows' keys are concerned.
+/// The key-related parts of a statement that selects its rows by a condition.
 pub(crate) struct Choice<'a> {
     pub(crate) facts: &'a Facts,
     pub(crate) pieces: &'a Pieces<'a>,
     /// The tables written or locked.
     pub(crate) instances: Vec<usize>,
-    /// The condition of a statement on one table alone.
+    /// The WHERE condition, if the statement has only one table.
     pub(crate) condition: Option<&'a Expr>,
     pub(crate) change: Change,
 }
 
-/// What happens to the chosen rows.
+/// What happens to the selected rows.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Lock,
     Delete,
-    /// These columns change; None when it is not known which.
+    /// These columns change; None if they are unknown.
     Update(Option<Vec<BoundColumn>>),
 }
 
 impl Touching {
-    /// Of rows that are chosen.
+    /// Covers the rows that a condition selects.
     pub(crate) fn of_choice(choice: &Choice<'_>) -> Self {
         let mut chosen = Vec::with_capacity(choice.instances.len());
         let (mut databases, mut written) = (Databases::default(), Vec::new());
@@ -249,7 +246,7 @@ impl Touching {
         Self { databases: databases.into(), written: written.into(), rows }
     }
 
-    /// Of any rows of these tables.
+    /// Covers all rows of these tables.
     pub(crate) fn of_tables<'t>(tables: impl IntoIterator<Item = &'t Table>) -> Self {
         let (mut databases, mut written) = (Databases::default(), Vec::new());
         let chosen = |table: &Table| {
@@ -261,12 +258,12 @@ impl Touching {
         Self { databases: databases.into(), written: written.into(), rows }
     }
 
-    /// Of an INSERT that one server places, which is read again when it is asked for.
+    /// Covers an INSERT into a single table; its text is parsed on demand.
     pub(crate) fn in_text(table: &Arc<Table>) -> Self {
         Self::of_insert(table, Rows::InText(table.clone()))
     }
 
-    /// Of an INSERT whose form knows its rows; its table, and those of global indexes.
+    /// Covers an INSERT whose form lists its rows. `tables` includes the global index tables.
     pub(crate) fn in_form<'t>(tables: impl IntoIterator<Item = &'t Table>) -> Self {
         Self { rows: Rows::InForm, ..Self::of_tables(tables) }
     }
@@ -275,7 +272,7 @@ impl Touching {
         Self { databases: [database(table)].into(), written: [name_of(table)].into(), rows }
     }
 
-    /// Of a statement whose values are known.
+    /// Wraps a precomputed set.
     pub(crate) fn told(touches: Touches) -> Self {
         Self {
             databases: touches.databases.into_iter().collect(),
@@ -284,7 +281,7 @@ impl Touching {
         }
     }
 
-    /// The rows of one execution. `in_form` answers for an INSERT's form.
+    /// Computes the set for one execution. `in_form` supplies the rows of an INSERT's form.
     pub(crate) fn touches(
         &self,
         values: &Values<'_>,
@@ -322,7 +319,7 @@ impl Chosen {
 }
 
 impl Choice<'_> {
-    /// What is known of the keys of an instance's rows, before and after the statement.
+    /// Returns the key predicates that hold for an instance's rows before and after the statement.
     fn pins(&self, instance: usize, table: &Table) -> Option<Pins> {
         if table.is_view() || self.frees_unique_values(instance, table) {
             return None;
@@ -337,7 +334,7 @@ impl Choice<'_> {
 
     fn primary_pins(&self, instance: usize, table: &Table) -> Option<Pins> {
         let key_types = primary_key_types(table)?;
-        // A DATETIME may be one that every UPDATE sets.
+        // A DATETIME key may be set implicitly by every UPDATE.
         let moves = |key_type: &KeyType| matches!(key_type, KeyType::DateTime { .. });
         if matches!(self.change, Change::Update(_)) && key_types.iter().any(moves) {
             return None;
@@ -352,8 +349,8 @@ impl Choice<'_> {
         Some(Pins { key_types, keys })
     }
 
-    /// Whether rows of other keys can take a unique value that this statement gives up, or
-    /// gave it up: undoing either would meet the other.
+    /// Whether the statement may release or take a unique value that rows with other keys can also
+    /// use. Compensating either change would then conflict with the other.
     fn frees_unique_values(&self, instance: usize, table: &Table) -> bool {
         let mut uncovered = uncovered_columns(table).peekable();
         match &self.change {
@@ -371,9 +368,9 @@ impl Choice<'_> {
     }
 }
 
-/// The columns of unique keys that the lock key of a row does not cover: of a sharded
-/// table those without the whole shard key, of others all, the primary key too, since
-/// changing that changes the lock key.
+/// Returns the columns of unique keys that a row's lock key does not cover. For a sharded table,
+/// these are the keys without the whole shard key. Otherwise they are all keys, including the
+/// primary key, since changing it changes the lock key.
 fn uncovered_columns(table: &Table) -> impl Iterator<Item = &str> {
     let shard_key = table.key_column_names();
     let covered = move |columns: &[String]| {
@@ -384,12 +381,12 @@ fn uncovered_columns(table: &Table) -> impl Iterator<Item = &str> {
     keys.flat_map(|key| key.columns.iter().map(String::as_str))
 }
 
-/// Unique keys beside the primary key.
+/// Whether the table has a unique key other than the primary key.
 fn has_other_unique_keys(table: &Table) -> bool {
     table.unique_keys.len() > usize::from(primary_key(table).is_some())
 }
 
-/// The types of the primary key's columns, when all can be told apart as a server does.
+/// Returns the primary key's column types, if all can be compared as the server compares them.
 fn primary_key_types(table: &Table) -> Option<SmallVec<[KeyType; 1]>> {
     let key = primary_key(table)?;
     let key_type = |name: &String| KeyType::of_column(table.column(name)?).ok();

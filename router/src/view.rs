@@ -1,4 +1,4 @@
-//! What planning needs to know of a session.
+//! The session state that planning needs.
 
 use crate::lexer::SqlMode;
 
@@ -7,7 +7,7 @@ use crate::lexer::SqlMode;
 pub struct SessionView<'a> {
     /// The current database.
     pub database: Option<&'a str>,
-    /// How text is read.
+    /// The lexer settings.
     pub sql_mode: SqlMode,
     /// The session variable `shardline_allow_explicit_ids`.
     pub allow_explicit_ids: bool,

@@ -1,6 +1,6 @@
-//! The words that anything in the router asks for. A word of a statement is looked up
-//! here once; what it may be is remembered with its piece, so that a pass over the pieces
-//! compares texts only where that can succeed.
+//! Keyword table for all words that the router looks for. Each word of a statement is looked up
+//! once and its flags are stored in its piece, so later passes compare text only where it can
+//! match.
 
 use crate::{
     parse,
@@ -10,8 +10,7 @@ use bitflags::bitflags;
 use sqlparser::keywords::{ALL_KEYWORDS, ALL_KEYWORDS_INDEX, Keyword};
 use std::sync::LazyLock;
 
-/// What a word may be, as a set. A mark says that it is worth to compare, no more: a
-/// column may have any name.
+/// Flags that classify a word. A flag only marks a candidate, since a column may have any name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks(u8);
 
@@ -19,19 +18,19 @@ bitflags! {
     impl Marks: u8 {
         /// A function or word that [`functions`] looks for.
         const CALL = 1;
-        /// A word with which a part starts that sqlparser must not see.
+        /// A word that starts syntax which is hidden from sqlparser.
         const SKIPPED = 2;
-        /// A word that sqlparser must see as another.
+        /// A word that is replaced before sqlparser sees it.
         const RENAMED = 4;
-        /// A word with which a clause of a SELECT starts.
+        /// A word that starts a clause of a SELECT.
         const CLAUSE = 8;
     }
 }
 
-/// What is known of a word.
+/// A word's keyword and marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// What sqlparser calls it.
+    /// The sqlparser keyword.
     pub(crate) keyword: Keyword,
     pub(crate) marks: Marks,
 }
@@ -41,14 +40,14 @@ const UNKNOWN: Known = Known { keyword: Keyword::NoKeyword, marks: Marks(0) };
 /// A power of two, several times the number of words.
 const SLOTS: usize = 4_096;
 
-/// Open addressing: at a word's slot or behind it.
+/// A hash table with linear probing.
 struct Table {
     slots: Vec<Option<(&'static str, Known)>>,
 }
 
 static TABLE: LazyLock<Table> = LazyLock::new(Table::build);
 
-/// FNV-1a over the bytes without the bit of lower case.
+/// FNV-1a over the bytes, with the ASCII case bit cleared.
 fn slot_of(word: &[u8]) -> usize {
     let hash = word.iter().fold(0x811c_9dc5_u32, |hash, byte| {
         (hash ^ u32::from(byte & 0xdf)).wrapping_mul(0x0100_0193)
@@ -76,7 +75,7 @@ impl Table {
         table
     }
 
-    /// The place of a word, which is new or there already.
+    /// Returns the entry for a word, inserting it if needed.
     fn known(&mut self, word: &'static str) -> &mut Known {
         let mut slot = slot_of(word.as_bytes());
         while self.slots[slot].is_some_and(|(there, _)| there != word) {
@@ -97,7 +96,7 @@ impl Table {
     }
 }
 
-/// What is known of an unquoted word, in any case.
+/// Looks up an unquoted word, ignoring case.
 pub(crate) fn look_up(word: &[u8]) -> Known {
     TABLE.find(word)
 }

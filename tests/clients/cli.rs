@@ -1,4 +1,4 @@
-//! The mariadb command-line client, fed with a script as from a terminal or a dump.
+//! Tests the `mariadb` command-line client with scripts like a terminal session or a dump.
 
 use crate::{PASSWORD, Target, USER};
 use anyhow::{Context, Result, ensure};
@@ -37,7 +37,7 @@ async fn script(target: &Target, text: &str) -> Result<Output> {
     Ok(child.wait_with_output().await?)
 }
 
-/// Runs a script that must succeed and gives what it printed, tabs as spaces.
+/// Runs a script that must succeed. Returns its output with tabs replaced by spaces.
 async fn good(target: &Target, text: &str) -> Result<String> {
     let output = script(target, text).await?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -45,7 +45,7 @@ async fn good(target: &Target, text: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().replace('\t', " "))
 }
 
-/// Runs a statement that must fail and checks what the client says.
+/// Runs a statement that must fail and checks the client's error output.
 async fn bad(target: &Target, statement: &str, expected: &str) -> Result<()> {
     let output = script(target, statement).await?;
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -53,7 +53,7 @@ async fn bad(target: &Target, statement: &str, expected: &str) -> Result<()> {
     Ok(())
 }
 
-/// All steps.
+/// Runs the common client test steps.
 pub(super) async fn drive(target: &Target) -> Result<()> {
     good(target, SCHEMA).await?;
     good(target, &rows()).await?;

@@ -1,4 +1,5 @@
-//! mydumper and myloader: a dump of a cluster comes back as it was, and into a server without shards as plain tables.
+//! Tests mydumper and myloader: a cluster's dump restores unchanged into a cluster, and as plain
+//! tables into a standalone server.
 
 use super::suites::{PASSWORD, USER, sides};
 use anyhow::{Context, Result, ensure};
@@ -23,7 +24,7 @@ async fn run(program: &str, port: u16, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// What must be there again.
+/// Returns the checksums and aggregates that a restore must reproduce.
 async fn seen(client: &mut Conn) -> Result<Vec<Vec<String>>> {
     let mut all = sql::rows(client, "CHECKSUM TABLE dumped.spread, dumped.plain").await?;
     all.extend(sql::rows(client, "SELECT COUNT(*), SUM(id), MAX(v) FROM dumped.seen").await?);

@@ -1,8 +1,9 @@
-//! Real drivers of many languages, each with TLS and without, against one cluster: connect,
-//! create tables by hash, range and list, insert, read, aggregate, prepare, commit, roll
-//! back, fail. After each, every shard is read directly: rows are where the map says.
+//! Client compatibility tests: real drivers in many languages, with and without TLS, against one
+//! cluster. Each connects, creates hash, range and list tables, inserts, reads, aggregates,
+//! prepares, commits, rolls back and provokes errors. Every shard is then read directly to check
+//! that rows match the placement.
 //!
-//! `make test-clients` builds and installs what they need into `target/clients`.
+//! `make test-clients` builds and installs the drivers into `target/clients`.
 
 mod cli;
 mod dumps;
@@ -27,7 +28,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Rows that every client leaves in each of its tables.
 const ROWS: u64 = 90;
 
-/// Where and as whom a client connects.
+/// Connection parameters of a client.
 #[derive(Clone, Debug)]
 struct Target {
     port: u16,
@@ -35,7 +36,7 @@ struct Target {
     authority: Option<PathBuf>,
 }
 
-/// A cluster and what is needed to look at its shards.
+/// A cluster and the state needed to query its shards directly.
 struct Bench {
     cluster: UpCluster,
 }
@@ -49,7 +50,7 @@ impl Bench {
         Ok(Self { cluster: UpCluster::start(&[], Some(&yaml)).await? })
     }
 
-    /// Creates a database for one client and says where to connect.
+    /// Creates a database for one client and returns its connection parameters.
     async fn target(&self, client: &str, tls: bool) -> Result<Target> {
         let database = format!("{client}_{}", if tls { "tls" } else { "plain" });
         let mut root = self.cluster.connect().await?;
@@ -58,7 +59,7 @@ impl Bench {
         Ok(Target { port: self.cluster.sql_port(), database, authority })
     }
 
-    /// Checks that each table has its rows, on three shards, where the map says.
+    /// Checks that each table has all its rows, on three shards, matching the placement.
     async fn check(&self, target: &Target) -> Result<()> {
         let catalog = self.cluster.catalog().await?;
         let mut shards = BTreeMap::new();
@@ -74,7 +75,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Runs a program that goes through the steps by itself, with TLS and without.
+    /// Runs a client program that performs the steps itself, with and without TLS.
     async fn run(&self, client: &str, program: &Path, arguments: &[&str]) -> Result<()> {
         for tls in [false, true] {
             let target = self.target(client, tls).await?;
@@ -115,7 +116,7 @@ async fn run_program(program: &Path, arguments: &[&str], target: &Target) -> Res
     Ok(())
 }
 
-/// The sources of a client, and what `make test-clients` has built.
+/// Returns the path of a client's source file.
 fn source(path: &str) -> String {
     shardline_tests::checkout().join("tests/clients").join(path).display().to_string()
 }

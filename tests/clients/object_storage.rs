@@ -1,4 +1,4 @@
-//! Backups in a bucket, of a real server that speaks S3.
+//! Tests backups to a bucket on a real S3-compatible server.
 
 use super::built;
 use anyhow::{Context, Result, ensure};
@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 const KEYS: [&str; 2] = ["backups", "not-a-real-secret"];
 const READY: Duration = Duration::from_secs(30);
 
-/// A storage over a folder; each folder in it is a bucket.
+/// Starts an S3 server over a directory; each subdirectory is a bucket.
 fn storage(folder: &Folder, port: u16) -> Result<Child> {
     let address = format!("127.0.0.1:{port}");
     let started = Command::new(built("venv/bin/rclone"))
@@ -35,7 +35,7 @@ async fn command(cluster: &UpCluster, words: &[&str]) -> Result<String> {
     Ok(said)
 }
 
-/// A storage that answers, and the variables of a process that uses it.
+/// A running S3 server and the environment variables needed to use it.
 struct Storage {
     folder: Folder,
     endpoint: String,
@@ -67,7 +67,7 @@ impl Storage {
     }
 }
 
-/// The machine of the archive is lost; its copy is encrypted.
+/// Restores from the archive's encrypted copy after the archive host is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_comes_back_out_of_a_bucket() -> Result<()> {
     let storage = Storage::start().await?;

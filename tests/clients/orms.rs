@@ -1,4 +1,4 @@
-//! ORMs and tools do what people do with them, on one server and on a cluster, and print the same.
+//! Runs typical ORM and tool workloads on a single server and a cluster, and compares the output.
 
 use super::{
     built, source,
@@ -9,11 +9,11 @@ use shardline_tests::{port::Port, sql};
 use std::{path::Path, process::Stdio, time::Duration};
 use tokio::process::Command;
 
-/// A program whose last line says `ok`.
+/// A client program that prints `ok` as its last line on success.
 struct Program {
     command: String,
     arguments: Vec<String>,
-    /// The databases that it finds there.
+    /// Databases that must exist before it runs.
     databases: &'static [&'static str],
 }
 
@@ -50,7 +50,7 @@ impl Program {
     }
 }
 
-/// Runs programs on both, one after the other.
+/// Runs each program on the single server and the cluster, and compares the output.
 async fn see_the_same(programs: &[Program]) -> Result<()> {
     let (server, cluster) = sides().await?;
     let (mut one, mut all) = (server.connect().await?, cluster.connect().await?);

@@ -1,4 +1,4 @@
-//! mysql_async, in this process.
+//! Tests the `mysql_async` driver in the test process.
 
 use crate::{PASSWORD, Target, USER};
 use anyhow::{Result, ensure};
@@ -16,7 +16,7 @@ const SCHEMA: [&str; 3] = [
      (VALUES IN ('north') ON s1, VALUES IN ('south') ON s2, DEFAULT ON s3)",
 ];
 
-/// All steps.
+/// Runs the common client test steps.
 pub(super) async fn drive(target: &Target) -> Result<()> {
     let ssl = target.authority.clone().map(|path| {
         SslOpts::default()

@@ -1,5 +1,5 @@
-//! The API against its own document: requests of every shape that the document allows, and of many that it does not,
-//! find no 5xx and nothing that is not documented.
+//! Fuzzes the HTTP API against its OpenAPI document: valid and invalid requests must cause no 5xx
+//! status and no undocumented response.
 
 use super::built;
 use anyhow::{Context, Result, ensure};

@@ -1,5 +1,5 @@
-//! What drivers and ORMs test of themselves, on one server and on a cluster: the same tests fail on both, but for those
-//! that are named here with a reason.
+//! Runs the test suites of drivers and ORMs on a single server and on a cluster. The same tests
+//! must fail on both, except those listed here with a reason.
 
 use super::{built, source};
 use anyhow::{Context, Result, ensure};
@@ -10,24 +10,24 @@ use tokio::process::Command;
 pub(super) const USER: &str = "suite";
 pub(super) const PASSWORD: &str = "suite-password";
 pub(super) const LIMIT: Duration = Duration::from_secs(420);
-/// What the suites find there.
+/// Databases that the suites expect to exist.
 const DATABASES: [&str; 4] = ["gotest", "test", "test_schema", "test_schema_2"];
 
-/// One of them.
+/// A third-party test suite.
 struct Suite {
     program: PathBuf,
     arguments: Vec<String>,
-    /// Where it runs.
+    /// Working directory.
     folder: PathBuf,
-    /// The test that a line says has failed.
+    /// Extracts the name of a failed test from an output line.
     failed: fn(&str) -> Option<&str>,
-    /// How many tests a line says have run.
+    /// Extracts the number of tests run from an output line.
     ran: fn(&str) -> usize,
     ran_min: usize,
 }
 
 impl Suite {
-    /// Runs it; the names of the tests that fail.
+    /// Runs the suite and returns the names of the failed tests.
     async fn run(&self, port: u16, variables: &[(&str, &str)]) -> Result<BTreeSet<String>> {
         let address = format!("127.0.0.1:{port}");
         let url = format!("mysql+pymysql://{USER}:{PASSWORD}@{address}/test?charset=utf8mb4");
@@ -59,7 +59,7 @@ impl Suite {
         Ok(said.lines().filter_map(self.failed).map(str::to_owned).collect())
     }
 
-    /// Compares what fails on a server with what fails on a cluster, each with variables of its own.
+    /// Compares the failures on a server and a cluster, each with its own environment.
     async fn compare(
         &self,
         [alone, spread]: [&[(&str, &str)]; 2],
@@ -77,7 +77,7 @@ impl Suite {
     }
 }
 
-/// One server and a cluster, with the same accounts and databases.
+/// Starts a single server and a cluster with the same accounts and databases.
 pub(super) async fn sides() -> Result<(Server, UpCluster)> {
     let server = Server::start().await?;
     let yaml = format!(
@@ -99,7 +99,7 @@ fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
-/// `Ran 7 tests in 1.2s`, `7 passed, 2 failed in 1.2s`.
+/// Parses the count before `word`: `Ran 7 tests in 1.2s`, `7 passed, 2 failed in 1.2s`.
 fn count_before(line: &str, word: &str) -> usize {
     let before = line.split_once(word).map(|(before, _)| before.trim_end());
     before.and_then(|before| before.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
@@ -129,7 +129,7 @@ async fn django_with_its_tables_spread() -> Result<()> {
     suite.compare([&settings("plain"), &settings("spread")], &[]).await
 }
 
-/// Tests that pytest runs.
+/// Describes a suite that runs under pytest.
 fn pytest(folder: PathBuf, more: &[&str], ran_min: usize) -> Suite {
     let options = ["-m", "pytest", "-q", "-rfE", "-p", "no:cacheprovider"];
     Suite {

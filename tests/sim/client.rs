@@ -1,5 +1,5 @@
-//! The clients of a proxy: transfers over several shards, and plain updates of the same
-//! accounts on one shard, in one packet or in an open transaction.
+//! Simulated clients: cross-shard transfers, and single-shard updates of the same accounts in
+//! autocommit mode or in an open transaction.
 
 use crate::{
     engine::{MS, SECOND},
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 const SPACE: LockSpace = LockSpace::Group(GroupId(1));
 
-/// Two accounts of a shard have one shard key.
+/// Returns the write set. Two accounts on a shard share one shard key.
 fn touched(changes: &Changes) -> Touched {
     Touched::Keys(changes.iter().map(|(account, _)| key_text(*account)).collect())
 }
@@ -27,7 +27,7 @@ fn key_text(account: Account) -> Vec<u8> {
     (account / (2 * crate::world::SHARDS)).to_string().into_bytes()
 }
 
-/// The lock of an account's key.
+/// Returns the lock for an account's shard key.
 pub(crate) fn lock_of(account: Account) -> LockKey {
     LockKey::of_key(SPACE, &key_text(account))
 }
@@ -37,7 +37,7 @@ fn keys_of(changes: &Changes) -> Vec<LockKey> {
 }
 
 impl Proxy {
-    /// One client, for ever.
+    /// Runs one client forever.
     pub(crate) async fn serve_client(self) {
         loop {
             self.engine.sleep(self.engine.between(2 * MS, 60 * MS)).await;
@@ -56,7 +56,7 @@ impl Proxy {
         self.engine.below(u64::from(ACCOUNTS)) as Account
     }
 
-    /// Changes that leave the sum as it is; some accounts are changed twice.
+    /// Generates changes that preserve the total; some accounts are changed twice.
     fn changes(&self, accounts: &[Account]) -> Changes {
         let mut changes = Changes::new();
         for pair in accounts.windows(2) {
@@ -139,7 +139,7 @@ impl Proxy {
         connection.close();
     }
 
-    /// A transfer over two to four accounts of several shards.
+    /// Runs a cross-shard transfer between 2 to 4 accounts.
     async fn transfer(&self) {
         let count = self.engine.between(2, 5);
         let accounts: Vec<_> = (0..count).map(|_| self.account()).collect();

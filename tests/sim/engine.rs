@@ -1,5 +1,5 @@
-//! A deterministic executor with a clock of its own. Tasks belong to processes, which can
-//! be stopped, continued and killed between any two of their steps.
+//! A deterministic executor with a virtual clock. Tasks belong to processes, which can be stopped,
+//! resumed and killed between any two steps.
 
 use crate::random::Random;
 use std::{
@@ -13,19 +13,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Microseconds since the run's beginning.
+/// Microseconds since the start of the run.
 pub(crate) type Micros = u64;
 pub(crate) const MS: Micros = 1_000;
 pub(crate) const SECOND: Micros = 1_000_000;
 
-/// Steps of one run: a run that needs more does not end.
+/// Step limit; a run that exceeds it counts as non-terminating.
 const STEPS_MAX: u64 = 3_000_000;
 
 pub(crate) type TaskId = usize;
-/// A process: what stops and dies together.
+/// A group of tasks that are stopped and killed together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process(pub u64);
-/// Never stopped: the network, the disturbances.
+/// The process that is never stopped; it runs the network and fault injection.
 pub(crate) const NATURE: Process = Process(0);
 
 type Body = Pin<Box<dyn Future<Output = ()>>>;
@@ -41,7 +41,7 @@ struct State {
     last: u64,
     timers: BinaryHeap<Reverse<(Micros, u64, TaskId)>>,
     ready: VecDeque<TaskId>,
-    /// By their ids; None when they have ended.
+    /// Indexed by task id; `None` once the task has ended.
     tasks: Vec<Option<Task>>,
     stopped: BTreeSet<Process>,
     held: BTreeSet<(Process, TaskId)>,
@@ -79,12 +79,12 @@ impl Engine {
         self.state.borrow().now
     }
 
-    /// The time as the machines take it.
+    /// Returns the current time as the `Instant` that the state machines take.
     pub(crate) fn instant(&self) -> Instant {
         self.origin + Duration::from_micros(self.now())
     }
 
-    /// From the machines' time to the run's.
+    /// Converts an `Instant` to simulation time.
     pub(crate) fn micros(&self, at: Instant) -> Micros {
         at.saturating_duration_since(self.origin).as_micros() as u64
     }
@@ -101,7 +101,7 @@ impl Engine {
         self.random.borrow_mut().per_mille(chance)
     }
 
-    /// A line of the event log; the text is made only when there is a log.
+    /// Appends to the event log; `text` is called only if logging is enabled.
     pub(crate) fn log(&self, text: impl FnOnce() -> String) {
         if let Some(log) = &mut *self.log.borrow_mut() {
             log.push(format!("{:>12.6} {}", self.now() as f64 / 1e6, text()));
@@ -147,12 +147,12 @@ impl Engine {
         }
     }
 
-    /// SIGSTOP.
+    /// Suspends a process, like SIGSTOP.
     pub(crate) fn stop(&self, process: Process) {
         self.state.borrow_mut().stopped.insert(process);
     }
 
-    /// SIGCONT.
+    /// Resumes a process, like SIGCONT.
     pub(crate) fn resume(&self, process: Process) {
         let mut state = self.state.borrow_mut();
         state.stopped.remove(&process);
@@ -167,13 +167,13 @@ impl Engine {
         self.state.borrow().stopped.contains(&process)
     }
 
-    /// Ends a task that is not the one that runs.
+    /// Cancels a task other than the current one.
     pub(crate) fn end_task(&self, id: TaskId) {
         let ended = self.state.borrow_mut().tasks.get_mut(id).and_then(Option::take);
         drop(ended);
     }
 
-    /// kill -9; never the process that runs.
+    /// Kills a process other than the current one, like `kill -9`.
     pub(crate) fn kill(&self, process: Process) {
         let mut state = self.state.borrow_mut();
         state.stopped.remove(&process);
@@ -183,12 +183,12 @@ impl Engine {
         drop(ended);
     }
 
-    /// Nothing more runs.
+    /// Stops the run.
     pub(crate) fn halt(&self) {
         self.halted.set(true);
     }
 
-    /// Runs until halted or until nothing is left to do; false when it does not end.
+    /// Runs until halted or idle. Returns false if the step limit is exceeded.
     pub(crate) fn run(&self) -> bool {
         let mut steps = 0;
         while !self.halted.get() {
@@ -220,7 +220,7 @@ impl Engine {
         true
     }
 
-    /// Drops all that is left: bodies hold handles to the engine.
+    /// Drops all remaining tasks, whose futures hold handles to the engine.
     pub(crate) fn clear(&self) {
         let tasks = std::mem::take(&mut self.state.borrow_mut().tasks);
         drop(tasks);
@@ -262,8 +262,8 @@ impl Engine {
         .await;
     }
 
-    /// Waits until `ready` gives something, asked whenever one of `waiters` is woken; None
-    /// at `until`.
+    /// Waits until `ready` returns a value, polling it whenever `waiters` are woken. Returns `None`
+    /// at the deadline `until`.
     pub(crate) async fn wait<T>(
         &self,
         until: Option<Micros>,
@@ -288,7 +288,7 @@ impl Engine {
     }
 }
 
-/// An unbounded queue with one reader; a run is bounded as a whole.
+/// A single-reader queue. It is unbounded because the run itself is bounded.
 pub(crate) struct Mailbox<T> {
     engine: Engine,
     queue: Rc<RefCell<(VecDeque<T>, Option<TaskId>)>>,
@@ -324,7 +324,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// None at `until`.
+    /// Receives a value, or returns `None` at the deadline `until`.
     pub(crate) async fn receive_until(&self, until: Option<Micros>) -> Option<T> {
         self.engine
             .wait(until, |task| {

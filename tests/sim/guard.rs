@@ -1,6 +1,6 @@
-//! The metadata service's catalog with its one guard, and how proxies learn of it, late:
-//! each statement holds the version that it began with, and what is acknowledged is the
-//! oldest that one holds.
+//! The simulated catalog, which has one guard and reaches proxies with a delay. Each statement pins
+//! the catalog version it started with, and a proxy acknowledges the oldest version that is still
+//! pinned.
 
 use crate::{
     engine::{Engine, MS, Process, SECOND},
@@ -29,11 +29,11 @@ struct State {
     epoch: Epoch,
     guard: Option<Guard>,
     proxies: BTreeMap<Incarnation, Known>,
-    /// Their leases are over, and they are not fenced.
+    /// Incarnations whose lease has expired but that are not yet fenced.
     ended: BTreeSet<Incarnation>,
 }
 
-/// One live proxy: what it knows and does, and what it has acknowledged.
+/// A live proxy's catalog version, pinned epochs and acknowledged epoch.
 #[derive(Default)]
 struct Known {
     version: Version,
@@ -48,7 +48,7 @@ pub(crate) struct Catalog {
     rules: Rules,
 }
 
-/// The version that a statement goes by until its answer.
+/// The catalog version that a statement pins until it is answered.
 pub(crate) struct Held {
     catalog: Catalog,
     incarnation: Incarnation,
@@ -83,14 +83,14 @@ impl Catalog {
         (state.epoch, state.guard.map_or(GuardState::Off, |guard| guard.state))
     }
 
-    /// A new lease begins with a catalog that is no older than it.
+    /// Starts a lease, with a catalog version that is at least as new as the lease.
     pub(crate) fn join(&self, incarnation: Incarnation) {
         let version = self.version();
         let known = Known { version, ..Known::default() };
         self.state.borrow_mut().proxies.insert(incarnation, known);
     }
 
-    /// Its lease is over.
+    /// Records that an incarnation's lease has expired.
     pub(crate) fn ended(&self, incarnation: Incarnation) {
         self.state.borrow_mut().ended.insert(incarnation);
     }
@@ -101,7 +101,7 @@ impl Catalog {
         state.ended.remove(&incarnation);
     }
 
-    /// What a statement that begins now goes by.
+    /// Pins the catalog version for a new statement.
     pub(crate) fn hold(&self, incarnation: Incarnation) -> Held {
         let mut state = self.state.borrow_mut();
         let mut version = Version::default();
@@ -112,7 +112,7 @@ impl Catalog {
         Held { catalog: self.clone(), incarnation, version }
     }
 
-    /// Raises the guard for a proxy that wants to write on several shards.
+    /// Raises the guard for a proxy that needs to run a cross-shard write.
     pub(crate) async fn raise(&self, process: Process, network: &Network) {
         let deadline = self.engine.now() + WANT_PATIENCE.as_micros() as u64;
         while self.engine.now() < deadline {
@@ -123,7 +123,7 @@ impl Catalog {
         }
     }
 
-    /// Lowers it, as a janitor does that finds it idle; whether it is makes no difference.
+    /// Lowers the guard as the janitor does when it is idle; safety does not need idleness.
     pub(crate) async fn lower(&self, process: Process, network: &Network) {
         for _ in 0..50 {
             if self.step(process, network, false, true).await == Next::Stay {
@@ -133,7 +133,7 @@ impl Catalog {
         }
     }
 
-    /// One look and what follows from it.
+    /// Observes the guard once and performs the resulting transition.
     async fn step(&self, process: Process, network: &Network, wanted: bool, idle: bool) -> Next {
         let guard = self.state.borrow().guard;
         self.engine.sleep(self.engine.between(MS, 20 * MS)).await;
@@ -184,7 +184,7 @@ impl Catalog {
         self.engine.log(|| format!("guard is {to} since {since}"));
     }
 
-    /// A proxy's watch: it sees changes late, and acknowledges what it may.
+    /// Runs a proxy's catalog watch: receives changes late and acknowledges epochs.
     pub(crate) async fn watch(&self, proxy: Proxy) {
         loop {
             self.engine.sleep(20 * MS).await;

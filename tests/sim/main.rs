@@ -1,7 +1,7 @@
-//! Simulation of distributed transactions: the machines of `shardline_txn`, the same
-//! as in production, over simulated servers, a network that loses, delays and repeats, and
-//! processes that stop and die between any two steps. Everything follows from a seed. The
-//! invariants are in `invariants/`, one file each; `seeds.rs` says how to repeat a failure.
+//! Deterministic simulation of distributed transactions: the production state machines over simulated
+//! servers, a network that loses, delays and duplicates messages, and processes that stop or crash
+//! between any two steps. A seed determines the run. `invariants/` has one file per invariant, and
+//! `seeds.rs` explains how to reproduce a failure.
 
 mod engine;
 

@@ -1,7 +1,7 @@
-//! A world of its own for commit barriers: proxies that learn of the catalog late, stop and die,
-//! clients that write and read on one shard each, and `strict` reads of all shards. What waits and
-//! what is asked for next is said by the machine of `shardline_proxy::txn::barrier`. Transactions
-//! over several shards are not here: that they are seen whole does not depend on barriers.
+//! A separate simulation of commit barriers. Proxies receive the catalog late, pause and crash;
+//! clients run single-shard reads and writes, and `strict` reads of all shards. The state machine
+//! of `shardline_proxy::txn::barrier` decides what waits and what happens next. Distributed
+//! transactions are omitted: their atomic visibility does not depend on barriers.
 
 use crate::{
     engine::{Engine, MS, Micros, NATURE, Process, SECOND},
@@ -29,7 +29,7 @@ const CLIENTS: usize = 4;
 const WORK: Micros = 8 * SECOND;
 const LEASE: Micros = SECOND;
 
-/// What one proxy knows, by its watch; what the service knows of it.
+/// A proxy's view of the catalog, and the metadata service's record of that proxy.
 #[derive(Clone, Copy)]
 struct Known {
     epoch: Epoch,
@@ -46,7 +46,7 @@ struct State {
     ended: BTreeSet<Incarnation>,
     fenced: BTreeSet<Incarnation>,
     last: u64,
-    /// How many commits each shard has.
+    /// Number of commits on each shard.
     commits: [u64; SHARDS],
 }
 
@@ -66,7 +66,7 @@ struct Proxy {
     incarnation: Incarnation,
 }
 
-/// What a run has shown.
+/// The results of one run.
 pub(crate) struct Run {
     pub ops: Vec<Op>,
     pub moments: Vec<Moment>,
@@ -95,7 +95,7 @@ pub(crate) fn run(seed: u64, rules: Rules) -> Run {
 }
 
 impl World {
-    /// A message takes its time, seldom a long one.
+    /// Waits for a message delay, which is occasionally long.
     async fn message(&self) {
         let long = self.engine.per_mille(20);
         self.engine.sleep(self.engine.between(MS / 5, if long { 300 * MS } else { 4 * MS })).await;
@@ -124,7 +124,7 @@ impl World {
         proxy
     }
 
-    /// Learns of the catalog, late, and tells the service by what it admits commits.
+    /// Receives catalog changes late and reports the epoch by which commits are admitted.
     async fn follow(self, proxy: Proxy) {
         loop {
             let newest = {
@@ -161,7 +161,7 @@ impl World {
         self.state.borrow().proxies.get(&proxy.incarnation).copied()
     }
 
-    /// False when it gives up.
+    /// Waits until a commit is admitted. Returns false if it gives up.
     async fn admitted(&self, proxy: Proxy) -> bool {
         let begun = self.engine.now();
         let mut behind = (Epoch::default(), begun);
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// The change that ends a barrier; whether it was the one that stood.
+    /// Ends the barrier raised at `since`. Returns false if that barrier is not active.
     fn end(&self, since: Epoch) -> bool {
         let mut state = self.state.borrow_mut();
         let stood = state.barrier.is_some_and(|barrier| barrier.since == since);
@@ -197,7 +197,7 @@ impl World {
         stood
     }
 
-    /// Writes and reads, on one shard each.
+    /// Runs single-shard reads and writes.
     async fn client(self, proxy: Proxy) {
         loop {
             self.engine.sleep(self.engine.below(20 * MS)).await;
@@ -228,7 +228,7 @@ impl World {
         }
     }
 
-    /// Reads all shards at one moment, again and again.
+    /// Repeatedly reads a consistent snapshot of all shards.
     async fn reader(self, proxy: Proxy) {
         loop {
             self.engine.sleep(self.engine.below(100 * MS)).await;
@@ -308,7 +308,7 @@ impl World {
         Some(next(&seen, mine, self.rules))
     }
 
-    /// Silence ends a lease; a while later its proxy is cut off.
+    /// Expires leases that are not renewed, and fences their proxies after a delay.
     async fn watch_leases(self) {
         loop {
             self.engine.sleep(20 * MS).await;
@@ -333,7 +333,7 @@ impl World {
         }
     }
 
-    /// Proxies stop, go on, die and begin anew.
+    /// Pauses, resumes, kills and restarts proxies.
     async fn disturb(self) {
         let engine = &self.engine;
         let mut proxies: Vec<Proxy> = (0..PROXIES).map(|_| self.start_proxy()).collect();

@@ -1,5 +1,5 @@
-//! Connections between processes and simulated servers: in order, but late, cut at either
-//! side, half open; and control packets that are repeated.
+//! Connections between processes and simulated servers. Packets arrive in order but may be delayed,
+//! connections may be cut at either end or left half-open, and control packets may be duplicated.
 
 use crate::{
     engine::{Engine, MS, Mailbox, Micros, NATURE, Process, SECOND},
@@ -12,7 +12,7 @@ use std::{
     rc::Rc,
 };
 
-/// How long a client of a server waits for an answer.
+/// Timeout for a server's response.
 const PATIENCE: Micros = 3 * SECOND;
 const CONTROL_PATIENCE: Micros = 1_500 * MS;
 
@@ -20,12 +20,12 @@ const CONTROL_PATIENCE: Micros = 1_500 * MS;
 pub(crate) struct Network {
     pub engine: Engine,
     pub servers: Rc<Vec<Server>>,
-    /// How many packets in a thousand meet trouble.
+    /// Fault rate, per 1,000 packets.
     pub trouble: Rc<Cell<u64>>,
     open: Rc<RefCell<Vec<Owned>>>,
 }
 
-/// A connection and whose it is.
+/// A connection and the process that owns it.
 type Owned = (Process, Rc<Connection>);
 
 pub(crate) struct Connection {
@@ -77,7 +77,7 @@ impl Network {
         Some(connection)
     }
 
-    /// One packet on a connection of its own. None: no answer.
+    /// Sends one packet on a new connection. Returns `None` if there is no response.
     pub(crate) async fn control(
         &self,
         owner: Process,
@@ -96,7 +96,7 @@ impl Network {
         }
     }
 
-    /// The packet comes once more, later.
+    /// Delivers a duplicate of the packet later.
     fn repeat(&self, shard: ShardId, packet: Packet) {
         let network = self.clone();
         self.engine.spawn(NATURE, async move {
@@ -108,7 +108,7 @@ impl Network {
         });
     }
 
-    /// A process is gone: the servers learn it sooner or later.
+    /// Handles a process's death, which the servers notice after a delay.
     pub(crate) fn lost_client(&self, process: Process) {
         let open = std::mem::take(&mut *self.open.borrow_mut());
         let (gone, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|(of, _)| *of == process);
@@ -173,7 +173,7 @@ impl Connection {
         });
     }
 
-    /// Closed by the client; a half-open one is noticed by the server much later.
+    /// Closes the client side; a server notices a half-open connection much later.
     pub(crate) fn close(&self) {
         if self.broken.replace(true) {
             return;

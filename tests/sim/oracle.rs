@@ -1,5 +1,5 @@
-//! What is really the case, as nobody in the system can see it: told by every local commit
-//! and every answer, and asked whether an invariant is broken.
+//! The ground truth of a run, which no simulated component can see. It records every local commit
+//! and client response, and invariants are checked against it.
 
 use crate::engine::Engine;
 use shardline_model::id::{Incarnation, ShardId};
@@ -16,7 +16,7 @@ use std::{
 
 pub(crate) type Account = u32;
 
-/// The invariants, by their numbers; 0 is the money itself.
+/// The numbered invariants; 0 is conservation of money.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Invariant {
     MoneyIsConstant,
@@ -47,18 +47,18 @@ pub(crate) struct Truth {
     pub decisions: BTreeMap<Xid, Decision>,
     pub branches: BTreeMap<(Xid, ShardId), BranchTruth>,
     pub participants: BTreeMap<Xid, Undecided>,
-    /// What each distributed transaction changed, where.
+    /// Balance changes of each distributed transaction.
     pub changes: BTreeMap<Xid, Vec<(Account, i64)>>,
-    /// What single-shard transactions changed.
+    /// Net balance changes by single-shard transactions.
     pub local: BTreeMap<Account, i64>,
     pub answers: Vec<(Xid, Outcome)>,
-    /// Where each incarnation is fenced.
+    /// The shards on which each incarnation is fenced.
     pub fenced: BTreeSet<(Incarnation, ShardId)>,
     pub violations: Vec<Violation>,
     pub counts: Counts,
 }
 
-/// What happened, to show that the runs are no idle ones.
+/// Event counts, used to check that runs exercise the protocol.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub committed: u64,
@@ -87,7 +87,7 @@ impl Oracle {
         ask(&mut self.truth.borrow_mut())
     }
 
-    /// Notes that an invariant does not hold; the run ends.
+    /// Records an invariant violation and ends the run.
     pub(crate) fn violated(&self, invariant: Invariant, text: String) {
         self.engine.log(|| format!("VIOLATION {invariant:?}: {text}"));
         self.truth(|truth| truth.violations.push(Violation { invariant, text }));

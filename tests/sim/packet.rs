@@ -1,5 +1,5 @@
-//! What is sent to a simulated server and what it answers: the packets of
-//! `shardline_proxy::txn::sql`, as values.
+//! Requests to a simulated server and its replies: the packets of `shardline_proxy::txn::sql` as
+//! values.
 
 use crate::oracle::Account;
 use shardline_model::id::{Incarnation, ShardId};
@@ -14,11 +14,11 @@ pub(crate) type Changes = Vec<(Account, i64)>;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Packet {
-    /// Rows changed inside a transaction that stays open.
+    /// Updates rows in a transaction that stays open.
     Update(Changes),
-    /// Rows changed, the check, COMMIT; None: a writer that does not check.
+    /// Updates rows, checks locks and commits; `None` skips the lock check.
     CheckedWrite(Changes, Option<Vec<LockKey>>),
-    /// The check from aside.
+    /// A standalone lock check.
     Check(Vec<LockKey>),
     Commit,
     Rollback,
@@ -29,7 +29,7 @@ pub(crate) enum Packet {
     },
     Decide {
         names: Undecided,
-        /// What it looks for itself.
+        /// Keys whose locks this packet checks itself.
         check: Vec<LockKey>,
     },
     Abort {
@@ -61,11 +61,11 @@ pub(crate) enum Packet {
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Done,
-    /// A row lock was not got in time.
+    /// A row lock wait timed out.
     Timeout,
-    /// Locks that were met, with who has them; the transaction is still open.
+    /// Conflicting locks and their holders; the transaction is still open.
     Locked(Vec<(LockKey, Xid)>),
-    /// The row that decides is there already.
+    /// The decision row already exists.
     Duplicate,
     Abort(AbortAnswer),
     Decision(Reading),
@@ -74,17 +74,17 @@ pub(crate) enum Reply {
     Count(u64),
 }
 
-/// What a client of a server gets.
+/// The result of a request, as the client sees it.
 #[derive(Clone, Debug)]
 pub(crate) enum Answer {
     Reply(Reply),
-    /// The connection is gone: whether the packet may have been carried out.
+    /// The connection was lost; if `sent`, the packet may have been executed.
     Lost {
         sent: bool,
     },
 }
 
-/// Where an account lives, and what its rows are locked by: two accounts share a key.
+/// Returns the shard that stores an account.
 pub(crate) fn shard_of(account: Account) -> ShardId {
     ShardId(account % crate::world::SHARDS + 1)
 }

@@ -1,4 +1,4 @@
-//! A simulated proxy process: the drivers of the commit, of recovery and of forgetting.
+//! A simulated proxy process: drives commit, recovery and cleanup of finished transactions.
 
 use crate::{
     engine::{Engine, Mailbox, Process},
@@ -25,7 +25,7 @@ use std::{
     rc::Rc,
 };
 
-/// One incarnation.
+/// One proxy incarnation.
 #[derive(Clone)]
 pub(crate) struct Proxy {
     pub engine: Engine,
@@ -40,7 +40,7 @@ pub(crate) struct Proxy {
     resolving: Rc<RefCell<BTreeSet<Xid>>>,
 }
 
-/// A transaction that is to be committed on several shards.
+/// An open distributed transaction that is ready to commit.
 pub(crate) struct Open {
     pub connections: BTreeMap<ShardId, Rc<Connection>>,
     pub anchor: ShardId,
@@ -78,7 +78,7 @@ impl Proxy {
         self.network.control(self.process, shard, packet).await
     }
 
-    /// What the locks that a write met have come to; those that are free are added to `freed`.
+    /// Determines the state of conflicting locks' holders; adds released ones to `freed`.
     pub(crate) async fn holders(
         &self,
         shard: ShardId,
@@ -122,7 +122,7 @@ impl Proxy {
         }
     }
 
-    /// Drives one commit to its end.
+    /// Drives one commit to completion.
     pub(crate) async fn commit(&self, open: Open) -> Option<Outcome> {
         let xid = self.ledger.borrow_mut().begin()?;
         let names = Undecided { xid, anchor: open.anchor, branches: open.branches.clone() };
@@ -216,7 +216,7 @@ impl Proxy {
         }
     }
 
-    /// What was handed over stays undecided in the ledger until a resolver knows.
+    /// Resolves a handed-over commit, which stays in doubt in the ledger until then.
     async fn resolve_own(&self, commit: Rc<Commit>) {
         loop {
             match self.resolve(commit.names.clone()).await {
@@ -313,7 +313,7 @@ impl Proxy {
         }
     }
 
-    /// Looks for branches that somebody left, on every shard, for ever.
+    /// Scans every shard for abandoned branches, forever.
     pub(crate) async fn scan(&self) {
         loop {
             self.engine.sleep(SCAN_PERIOD.as_micros() as u64 + self.engine.below(100_000)).await;
@@ -360,7 +360,7 @@ struct Commit {
     names: Undecided,
     open: Open,
     freed: RefCell<Vec<Xid>>,
-    /// Whether the decide packet looks for foreign locks.
+    /// Whether the decide packet checks for other transactions' locks.
     anchor_looks: Cell<bool>,
 }
 

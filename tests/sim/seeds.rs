@@ -1,8 +1,8 @@
-//! Which seeds are run, once for all tests, and how a failure is told.
+//! Runs the seeds, once for all tests, and reports failures.
 //!
-//! - `SHARDLINE_SIM_SEEDS=100000` runs so many instead of 2,000 (nightly).
-//! - `SHARDLINE_SIM_SEED=17 cargo test -p shardline-tests --test sim one_seed -- --nocapture`
-//!   runs one, with its event log.
+//! - `SHARDLINE_SIM_SEEDS=100000` sets the number of seeds (default 2,000; nightly runs more).
+//! - `SHARDLINE_SIM_SEED=17 cargo test -p shardline-tests --test sim one_seed -- --nocapture` runs
+//!   one seed and prints its event log.
 
 use crate::{
     oracle::{Counts, Invariant, Violation},
@@ -19,10 +19,10 @@ use std::{
 };
 
 const SEEDS: u64 = 2_000;
-/// Within so many seeds a bug must be found.
+/// An injected bug must be found within this many seeds.
 const SEEDS_FOR_A_BUG: u64 = 3_000;
 const SEEDS_WITH_BYPASS: u64 = 200;
-/// How much of a log is shown.
+/// Number of log lines shown for a failure.
 const LOG_LINES: usize = 400;
 
 fn number(name: &str) -> Option<u64> {
@@ -35,12 +35,12 @@ struct Results {
     seeds: u64,
 }
 
-/// How many are run.
+/// Returns the number of seeds to run.
 pub(crate) fn seeds() -> u64 {
     number("SHARDLINE_SIM_SEEDS").unwrap_or(SEEDS)
 }
 
-/// Runs each seed on one of as many threads as there are processors; what comes of them, in no order.
+/// Runs the seeds on one thread per CPU and returns the results in no particular order.
 pub(crate) fn each<T: Send>(
     seeds: u64,
     run: impl Fn(u64) -> T + Sync,
@@ -102,7 +102,7 @@ fn shown(report: &Report) -> String {
     format!("... {skipped} lines before\n{}", report.log[skipped..].join("\n"))
 }
 
-/// No seed violates an invariant.
+/// Asserts that no seed violates `invariant`.
 pub(crate) fn holds(invariant: Invariant) {
     let results = all();
     let first = results.violations.iter().find(|(_, one)| one.invariant == invariant);
@@ -117,18 +117,18 @@ pub(crate) fn holds(invariant: Invariant) {
     }
 }
 
-/// A broken rule is found, as a violation of one of these.
+/// Asserts that breaking `rule` violates one of the `expected` invariants.
 pub(crate) fn caught_rule(rule: Rule, expected: &[Invariant]) {
     let setup = Setup { rules: Rules::all_but(rule), ..Setup::default() };
     caught(&format!("{rule:?} broken"), setup, expected);
 }
 
-/// A flaw of the deployment is found, as a violation of one of these.
+/// Asserts that `flaw` violates one of the `expected` invariants.
 pub(crate) fn caught_flaw(flaw: Flaw, expected: &[Invariant]) {
     caught(&format!("{flaw:?}"), Setup { flaw: Some(flaw), ..Setup::default() }, expected);
 }
 
-/// Somebody writes around the proxies: what cannot be undone then is stuck, not lost.
+/// Asserts that writes bypassing the proxies cause stuck branches, not lost data.
 pub(crate) fn keeps_bypassing_writes(invariant: Invariant) {
     let mut stuck = 0;
     for seed in 0..SEEDS_WITH_BYPASS {
@@ -140,7 +140,7 @@ pub(crate) fn keeps_bypassing_writes(invariant: Invariant) {
     assert!(stuck > 0, "nothing was stuck in {SEEDS_WITH_BYPASS} seeds");
 }
 
-/// A compensation that does not look before it writes is found.
+/// Asserts that compensation that writes without checking the rows is caught.
 pub(crate) fn caught_overwriting(expected: &[Invariant]) {
     let flaw = Some(Flaw::CompensationOverwrites);
     caught("CompensationOverwrites", Setup { flaw, bypassed: true, ..Setup::default() }, expected);

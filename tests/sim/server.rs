@@ -1,6 +1,6 @@
-//! A simulated server: committed rows, row locks with waits, sessions that carry out packets
-//! statement by statement, commits that take their time, crashes that lose what is not
-//! committed. Its `Flaws` are bugs put in on purpose.
+//! A simulated database server: committed rows, row locks with waits, sessions that execute packets
+//! statement by statement, commits with latency, and crashes that lose uncommitted changes. A
+//! `Flaw` is a deliberately injected bug.
 
 use crate::{
     engine::{Engine, MS, Mailbox, Micros, Process, TaskId},
@@ -22,14 +22,14 @@ use std::{
     rc::Rc,
 };
 
-/// How long a statement waits for a row lock.
+/// Row lock wait timeout.
 pub(crate) const ROW_WAIT: Micros = 400 * MS;
-/// The same for `_shardline` rows on control connections.
+/// Lock wait timeout for `_shardline` rows on control connections.
 pub(crate) const CONTROL_WAIT: Micros = 150 * MS;
 
 pub(crate) type SessionId = u64;
 
-/// What is wrong with a deployment on purpose.
+/// A bug deliberately injected into the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     CompensationOverwrites,
@@ -57,11 +57,11 @@ pub(crate) struct BranchRow {
     pub prepared: bool,
     pub locks: LockSet,
     pub at: Micros,
-    /// From the binlog: account, before, after, in order.
+    /// Binlog row images, in order: account, value before, value after.
     pub images: Vec<(Account, i64, i64)>,
 }
 
-/// One change of a `_shardline` table, or of what there is to know of a commit.
+/// One change within a local commit, such as a write to a `_shardline` table.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     Row { account: Account, before: i64, after: i64 },
@@ -76,7 +76,7 @@ pub(crate) enum Change {
     Dead(Incarnation),
 }
 
-/// The rows that are committed.
+/// The committed rows.
 #[derive(Default)]
 pub(crate) struct Tables {
     pub rows: BTreeMap<Account, i64>,
@@ -109,7 +109,7 @@ pub(crate) struct State {
 
 pub(crate) enum Request {
     Packet(Packet),
-    /// The client has closed, or the server noticed that it is gone.
+    /// The client closed the connection, or the server noticed that it is gone.
     Close,
 }
 
@@ -119,7 +119,7 @@ pub(crate) struct Server {
     pub engine: Engine,
     pub oracle: Oracle,
     pub flaw: Option<Flaw>,
-    /// Somebody writes around the proxies.
+    /// Whether some writes bypass the proxies.
     pub bypassed: bool,
     state: Rc<RefCell<State>>,
 }
@@ -159,7 +159,7 @@ impl Server {
         });
     }
 
-    /// kill -9. A commit that is under way is durable or not.
+    /// Crashes like `kill -9`. A commit in progress may or may not be durable.
     pub(crate) fn crash(&self) {
         let process = self.process();
         self.engine.log(|| format!("{} crashes", self.id));
@@ -177,7 +177,7 @@ impl Server {
         }
     }
 
-    /// A new session; None when it is refused.
+    /// Opens a session. Returns `None` if the login is refused.
     pub(crate) fn login(
         &self,
         account: Option<Incarnation>,
@@ -229,7 +229,7 @@ impl Server {
         }
     }
 
-    /// KILL: a commit that is under way is completed first.
+    /// Executes KILL; a commit in progress completes first.
     pub(crate) fn kill(&self, id: SessionId) {
         let task = self.with(|state| {
             let session = state.sessions.get_mut(&id)?;
@@ -245,7 +245,7 @@ impl Server {
         }
     }
 
-    /// Waits for a lock; false when it was not got in time.
+    /// Waits for a lock. Returns false on timeout.
     pub(crate) async fn lock(&self, id: SessionId, resource: Resource, wait: Micros) -> bool {
         let until = self.engine.now() + wait;
         let got = self.engine.wait(Some(until), |task| {
@@ -290,7 +290,7 @@ impl Server {
         self.with(changes).unwrap_or_default()
     }
 
-    /// A row as the session sees it.
+    /// Returns a row's value as the session sees it.
     pub(crate) fn value(&self, id: SessionId, account: Account) -> i64 {
         let own = self.changes(id).iter().rev().find_map(|change| match change {
             Change::Row { account: row, after, .. } | Change::Undo { account: row, after } => {
@@ -303,7 +303,7 @@ impl Server {
         })
     }
 
-    /// Back to where the session had made so many changes; locks stay unless all go.
+    /// Rolls back to the first `to` changes. Locks are released only if `to` is 0.
     pub(crate) fn roll_back(&self, id: SessionId, to: usize) {
         self.with(|state| {
             if let Some(session) = state.sessions.get_mut(&id) {
@@ -327,7 +327,7 @@ impl Server {
         true
     }
 
-    /// COMMIT: takes its time, and is then durable and visible at once.
+    /// Commits after a delay; the changes become durable and visible atomically.
     pub(crate) async fn commit(&self, id: SessionId) {
         self.with(|state| {
             if let Some(session) = state.sessions.get_mut(&id) {

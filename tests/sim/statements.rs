@@ -1,5 +1,5 @@
-//! How a simulated server carries out each packet: in the order of the statements that
-//! `shardline_proxy::txn::sql` writes, with a pause and a lock where they have one.
+//! Executes packets on a simulated server, with the statement order, pauses and locks of the SQL
+//! that `shardline_proxy::txn::sql` generates.
 
 use crate::{
     engine::MS,
@@ -264,7 +264,7 @@ impl Server {
         Settlement::Done
     }
 
-    /// False when a row differs.
+    /// Compensates a branch. Returns false if a row differs from its after image.
     async fn undo(&self, id: SessionId, row: &BranchRow) -> bool {
         let mut images = row.images.clone();
         if self.flaw != Some(Flaw::UndoForward) {

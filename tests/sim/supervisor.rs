@@ -1,4 +1,4 @@
-//! Leases, and the supervisor that fences and sweeps incarnations whose lease is over.
+//! Leases, and the supervisor that fences and sweeps incarnations whose lease has expired.
 
 use crate::{
     engine::{MS, Mailbox, Micros, Process},
@@ -20,15 +20,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A proxy that is silent so long has lost its lease.
+/// A lease expires after this long without renewal.
 pub(crate) const LEASE: Micros = 1_200 * MS;
 
-/// How often the guard is lowered at one look around.
+/// Chance, per 1,000 supervisor passes, that the guard is lowered.
 const LOWERED_PER_MILLE: u64 = 15;
 
 #[derive(Default)]
 pub(crate) struct Leases {
-    /// When each incarnation was last seen.
+    /// When each incarnation last renewed its lease.
     pub seen: BTreeMap<Incarnation, Micros>,
     pub over: BTreeSet<Incarnation>,
     pub fenced: BTreeMap<Incarnation, Instant>,
@@ -43,7 +43,7 @@ pub(crate) struct Supervisor {
     pub leases: Rc<RefCell<Leases>>,
     pub process: Process,
     pub rules: Rules,
-    /// How far the supervisor's clock is ahead of the run's.
+    /// Offset of the supervisor's clock ahead of simulation time.
     pub ahead: Rc<Cell<Duration>>,
 }
 

@@ -1,5 +1,5 @@
-//! One run: a cluster, its clients, what goes wrong, and the end, at which everything must
-//! be as if nothing had gone wrong.
+//! One simulation run: a cluster, its clients, injected faults, and final checks that the faults
+//! left no trace.
 
 use crate::{
     engine::{Engine, MS, Micros, NATURE, SECOND},
@@ -19,26 +19,26 @@ pub(crate) const SHARDS: u32 = 3;
 pub(crate) const ACCOUNTS: u32 = 12;
 const PROXIES: usize = 2;
 const CLIENTS: usize = 3;
-/// How long clients work and things go wrong.
+/// Duration of the phase with client load and faults.
 const WORK: Micros = 6 * SECOND;
-/// How long a server may be away.
+/// Maximum duration of a server outage.
 const OUTAGE_MAX: Micros = 9 * SECOND;
-/// After this, with everything up, nothing may be undecided.
+/// No transaction may be in doubt this long after all faults are healed.
 pub(crate) const DECIDED_WITHIN: Micros = 5 * SECOND;
-/// After this nothing is under way any more.
+/// Time after which all activity must have ended.
 const QUIET: Micros = 30 * SECOND;
 
-/// What is simulated.
+/// The configuration of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Setup {
     pub rules: Rules,
     pub flaw: Option<Flaw>,
-    /// Somebody writes around the proxies.
+    /// Whether some writes bypass the proxies.
     pub bypassed: bool,
     pub logging: bool,
 }
 
-/// What came of it.
+/// The results of a run.
 pub(crate) struct Report {
     pub violations: Vec<Violation>,
     pub counts: Counts,
@@ -142,7 +142,7 @@ impl World {
         }
     }
 
-    /// Silence ends a lease, for good. Whoever finds its lease over starts anew.
+    /// Permanently expires leases that are not renewed; such a proxy restarts.
     async fn watch_leases(self) {
         loop {
             self.engine.sleep(50 * MS).await;
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// What goes wrong, then peace, then the final checks.
+    /// Injects faults, heals them, then runs the final checks.
     async fn disturb(self) {
         let engine = &self.engine;
         let rate = engine.between(60, 500) * MS;

@@ -6,7 +6,7 @@ use shardline_model::version::ClusterVersion;
 use shardline_tests::{UpCluster, process, released};
 use std::{path::Path, process::Stdio};
 
-/// Runs a command of one build on the cluster; whether it succeeded, and what it printed.
+/// Runs a command of one build on the cluster. Returns its success and its output.
 async fn attempt(program: &Path, cluster: &UpCluster, words: &[&str]) -> Result<(bool, String)> {
     let mut command = tokio::process::Command::new(program);
     command.args(words).env("SHARDLINE_DIR", cluster.dir()).stdin(Stdio::null());

@@ -22,34 +22,34 @@ use std::{
     time::Duration,
 };
 
-/// How long a process may take to be ready.
+/// Timeout for a process to become ready.
 const READY: Duration = Duration::from_secs(180);
 
-/// How large a cluster is.
+/// The size and configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
-    /// Shards, one server each.
+    /// Number of shards, one server each.
     pub shards: usize,
-    /// Metadata nodes.
+    /// Number of metadata nodes.
     pub meta: usize,
-    /// Proxies.
+    /// Number of proxies.
     pub proxies: usize,
-    /// More lines of `cluster.yaml`: databases, users, limits of the proxies.
+    /// Extra `cluster.yaml` lines: databases, users, proxy limits.
     pub yaml: String,
-    /// How the servers run.
+    /// Settings of the database servers.
     pub tuning: ServerTuning,
-    /// How proxies reach the servers.
+    /// How proxies connect to the servers.
     pub links: Links,
 }
 
-/// How proxies reach the servers.
+/// How proxies connect to the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     /// By unix socket.
     Sockets,
     /// By TCP.
     Tcp,
-    /// By TCP over a relay for each server.
+    /// By TCP through one fault-injecting relay per server.
     Relays,
 }
 
@@ -60,16 +60,16 @@ impl Default for ClusterConfig {
     }
 }
 
-/// The running cluster. Fields are public: a test kills what it likes.
+/// A running cluster. The fields are public so that a test can kill any process.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Proxies, which end before the servers.
+    /// The proxies, which are dropped before the servers.
     pub proxies: Vec<Node>,
     /// Metadata nodes, number 1 first.
     pub meta: Vec<Node>,
     /// The shards' servers: `s1` first.
     pub shards: Vec<Server>,
-    /// The relays before the servers, in the same order; none without [`Links::Relays`].
+    /// The servers' relays, in the same order; empty without [`Links::Relays`].
     pub relays: Vec<Relay>,
     folder: Folder,
 }
@@ -93,12 +93,12 @@ impl Node {
         Ok(Self { name: name.to_owned(), port, arguments, log, process })
     }
 
-    /// Starts it again with the same arguments.
+    /// Restarts the process with the same arguments.
     pub async fn restart(&mut self) -> Result<()> {
         self.restart_in(Vec::new()).await
     }
 
-    /// Starts it again with the same arguments and with environment variables.
+    /// Restarts the process with the same arguments and these environment variables.
     pub async fn restart_in(&mut self, environment: Vec<(OsString, OsString)>) -> Result<()> {
         let (program, arguments) = (process::shardline()?, self.arguments.clone());
         self.process =
@@ -106,7 +106,7 @@ impl Node {
         Ok(())
     }
 
-    /// Its port.
+    /// Returns the port that the process listens on.
     pub fn port(&self) -> u16 {
         self.port.number()
     }
@@ -127,7 +127,7 @@ impl Cluster {
         Self::start_over(shards, config).await
     }
 
-    /// The same over servers that run already, such as a MySQL's.
+    /// Starts a cluster over servers that are already running, such as MySQL servers.
     pub async fn start_over(shards: Vec<Server>, config: ClusterConfig) -> Result<Self> {
         let folder = Folder::new()?;
         let mut relays = Vec::new();
@@ -205,7 +205,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a proxy (number from 0) answers a statement.
+    /// Waits until a proxy (zero-based) answers a statement.
     pub async fn wait_proxy(&mut self, number: usize) -> Result<()> {
         let proxy = &mut self.proxies[number];
         let options = up::client_options(proxy.port());
@@ -221,12 +221,12 @@ impl Cluster {
         .await
     }
 
-    /// Options of a client connection to a proxy (number from 0).
+    /// Returns the client connection options for a proxy (zero-based).
     pub fn options(&self, proxy: usize) -> OptsBuilder {
         up::client_options(self.proxies[proxy].port())
     }
 
-    /// A client connection to a proxy (number from 0).
+    /// Connects to a proxy (zero-based).
     pub async fn connect(&self, proxy: usize) -> Result<Conn> {
         sql::connect(self.options(proxy)).await
     }
@@ -236,12 +236,12 @@ impl Cluster {
         self.meta.iter().map(Node::address).collect::<Vec<_>>().join(",")
     }
 
-    /// The catalog as the metadata service has it.
+    /// Fetches the catalog from the metadata service.
     pub async fn catalog(&self) -> Result<Arc<Catalog>> {
         up::catalog(self.meta.iter().map(Node::address).collect()).await
     }
 
-    /// What `shardline status` tells.
+    /// Returns the output of `shardline status`.
     pub async fn status(&self) -> Result<Status> {
         let meta = self.meta_addresses();
         let output = up::run_shardline(["status", "--meta", &meta, "-o", "json"]).await?;
@@ -250,7 +250,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).context("understanding the status")
     }
 
-    /// Waits for a leader among the running metadata nodes; its number from 0.
+    /// Waits for a leader among the running metadata nodes; returns its zero-based index.
     pub async fn leader(&self) -> Result<usize> {
         wait::until("a leader", Duration::from_secs(20), || async {
             let leader = self.status().await?.leader.context("no leader")?;
@@ -274,7 +274,7 @@ pub struct Status {
 /// One shard of a [`Status`].
 #[derive(Debug, Deserialize)]
 pub struct ShardStatus {
-    /// Its name.
+    /// The shard's name.
     pub name: String,
     /// `up` or `down`.
     pub state: String,

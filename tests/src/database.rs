@@ -1,7 +1,8 @@
-//! A database of its own for each SQL-level test, on a cluster that these tests share.
+//! Gives each SQL-level test its own database on a shared cluster.
 //!
-//! A test may use it if it stops no process, changes no global setting, reads no server-wide counter
-//! and runs no statement that takes many seconds. Every other test starts its own [`Cluster`].
+//! A test may use it if it stops no process, changes no global setting, reads no server-wide
+//! counter and runs no statement that takes many seconds. Every other test starts its own
+//! [`Cluster`].
 
 use crate::{Cluster, ClusterConfig, sql, timing::HANG};
 use anyhow::{Result, ensure};

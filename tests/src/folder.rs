@@ -34,12 +34,12 @@ impl Folder {
         Ok(Self { inner, test })
     }
 
-    /// Its path.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         self.inner.path()
     }
 
-    /// Where its logs are after it has been dropped.
+    /// Returns the directory that keeps the logs after this one is dropped.
     fn kept_logs(&self) -> PathBuf {
         let name = self.path().file_name().unwrap_or_default();
         let of_part = std::env::var_os("SHARDLINE_TEST_LOGS").map(PathBuf::from);

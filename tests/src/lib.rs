@@ -1,11 +1,10 @@
-//! Harness that starts real servers, and the suites that use it.
+//! The test harness, which starts real servers and processes.
 //!
-//! A test asks for a [`Server`] (one MariaDB server), a [`Cluster`] (real `shardline meta`
-//! and `shardline proxy` processes over such servers) or an [`UpCluster`] (one
-//! `shardline up`). Everything runs in temporary folders on ports that no other test has,
-//! and ends with the value, or with the test process, however that ends. Waits are bounded
-//! and on states. Logs are kept in `target/test-logs`. SQL-level tests share a cluster and take a
-//! [`Database`] each.
+//! A test starts a [`Server`] (one MariaDB server), a [`Cluster`] (`shardline meta` and `shardline
+//! proxy` processes over such servers) or an [`UpCluster`] (one `shardline up`). Each uses
+//! temporary directories and exclusive ports, and stops when it is dropped or the test process
+//! exits for any reason. Waits poll for a condition and have timeouts. Logs are kept in
+//! `target/test-logs`. SQL-level tests share a cluster and take a [`Database`] each.
 
 pub mod folder;
 pub mod port;

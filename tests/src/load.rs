@@ -1,4 +1,4 @@
-//! Clients that run statements for as long as a test likes and keep a record of each.
+//! A background load generator that records the outcome of every statement.
 
 use crate::sql;
 use anyhow::{Context, Result};
@@ -7,17 +7,16 @@ use shardline_base::Shutdown;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// What became of one statement.
+/// The outcome of one statement.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// The key that it was about.
+    /// The key that the statement used.
     pub key: u64,
-    /// When it was sent, since the load began.
+    /// When the statement was sent, relative to the start of the load.
     pub sent: Duration,
-    /// How long it took.
+    /// The statement's latency.
     pub took: Duration,
-    /// None when it succeeded; else the server's error number (0 for a lost connection)
-    /// and text.
+    /// The error number (0 for a lost connection) and message; `None` on success.
     pub error: Option<(u16, String)>,
 }
 
@@ -28,7 +27,7 @@ pub struct Load {
     clients: Vec<JoinHandle<Vec<Outcome>>>,
 }
 
-/// Makes the statement for a key.
+/// Builds the statement for a key.
 pub type Statement = fn(u64) -> String;
 
 impl Load {

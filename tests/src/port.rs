@@ -1,6 +1,5 @@
-//! Ports that no other test has, without races: a port belongs to whoever holds the lock
-//! on its file, and lies below the range from which the kernel gives ports to outgoing
-//! connections.
+//! Race-free port allocation for tests. A port belongs to the process that holds its lock file, and
+//! lies below the kernel's ephemeral port range.
 
 use anyhow::{Context, Result, bail};
 use std::{
@@ -16,7 +15,7 @@ const COUNT: u16 = 8_000;
 pub const BLOCK: u16 = 32;
 const BLOCKS: u16 = 128;
 
-/// Where the next search begins; only spreads the searches of one process.
+/// Start of the next search; it only keeps one process's searches from overlapping.
 static NEXT: AtomicU16 = AtomicU16::new(0);
 
 /// A port, held until dropped.
@@ -37,7 +36,7 @@ impl Port {
         Self::take_run(FIRST + COUNT, BLOCKS, BLOCK)
     }
 
-    /// Takes one of `runs` runs of `length` ports that begin at `first`.
+    /// Takes one of `runs` ranges of `length` ports, the first of which starts at `first`.
     fn take_run(first: u16, runs: u16, length: u16) -> Result<Self> {
         let folder = folder();
         fs::create_dir_all(&folder).context("making the folder of port locks")?;
@@ -64,7 +63,7 @@ impl Port {
         bail!("no free port in {first}..{}", first + runs * length)
     }
 
-    /// Its number.
+    /// Returns the port number.
     pub fn number(&self) -> u16 {
         self.number
     }

@@ -1,4 +1,4 @@
-//! One child process with its log, started so that it ends with the test process.
+//! A child process with a log file, which never outlives the test process.
 
 use crate::wait::Hopeless;
 use anyhow::{Context, Result, bail};
@@ -28,8 +28,8 @@ pub fn shardline() -> Result<PathBuf> {
     bail!("no shardline binary beside {}: run `cargo build -p shardline-console`", this.display())
 }
 
-/// The thread that starts processes. It lives as long as the test process, so that
-/// processes that several tests share outlive the test that was first.
+/// Returns the thread that spawns processes. It lives as long as the test process, so a process
+/// shared by several tests outlives the test that started it.
 fn spawner() -> Result<Spawner> {
     static SPAWNER: OnceLock<Spawner> = OnceLock::new();
     if let Some(spawner) = SPAWNER.get() {
@@ -48,7 +48,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a program; what it prints is appended to `log`.
+    /// Starts a binary and appends its output to `log`.
     pub async fn start(
         name: &str,
         program: &Path,
@@ -71,7 +71,7 @@ impl Process {
         Ok(Self { name: name.to_owned(), child, log: log.to_owned() })
     }
 
-    /// Its process id; an error when it has ended.
+    /// Returns the process id, or an error if the process has exited.
     pub fn pid(&self) -> Result<u32> {
         self.child.id().with_context(|| format!("{} has ended", self.name))
     }
@@ -82,28 +82,28 @@ impl Process {
         kill_process(pid, signal).with_context(|| format!("signalling {}", self.name))
     }
 
-    /// kill -9, and waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub async fn kill(&mut self) -> Result<()> {
         self.child.kill().await.with_context(|| format!("killing {}", self.name))
     }
 
-    /// Stops it in its tracks (SIGSTOP).
+    /// Pauses the process (SIGSTOP).
     pub fn freeze(&self) -> Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// Lets it go on (SIGCONT).
+    /// Resumes the process (SIGCONT).
     pub fn thaw(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// Asks it to end (SIGTERM) and waits.
+    /// Sends SIGTERM and waits for the process to exit.
     pub async fn terminate(&mut self, limit: Duration) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         self.ended(limit).await
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub async fn ended(&mut self, limit: Duration) -> Result<ExitStatus> {
         match tokio::time::timeout(limit, self.child.wait()).await {
             Ok(status) => status.with_context(|| format!("waiting for {}", self.name)),
@@ -111,7 +111,7 @@ impl Process {
         }
     }
 
-    /// An error with the end of its log when it has ended.
+    /// Returns an error with the end of the log if the process has exited.
     pub fn check_running(&mut self) -> Result<()> {
         match self.child.try_wait().context("asking for its state")? {
             None => Ok(()),
@@ -122,29 +122,29 @@ impl Process {
         }
     }
 
-    /// The last lines of its log.
+    /// Returns the last lines of the log.
     pub fn log_tail(&self) -> String {
         let text = self.log_text();
         let lines: Vec<&str> = text.lines().collect();
         lines[lines.len().saturating_sub(15)..].join("\n")
     }
 
-    /// Its whole log.
+    /// Returns the whole log.
     pub fn log_text(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Where its log is. Processes that are started again go on in the same one.
+    /// Returns the log's path. A restarted process appends to the same file.
     pub fn log(&self) -> &Path {
         &self.log
     }
 
-    /// Memory that it has in RAM, in KiB.
+    /// Returns the resident set size, in KiB.
     pub fn resident_kib(&self) -> Result<u64> {
         self.memory_kib("VmRSS:")
     }
 
-    /// The most that it has ever had there.
+    /// Returns the peak resident set size, in KiB.
     pub fn resident_max_kib(&self) -> Result<u64> {
         self.memory_kib("VmHWM:")
     }

@@ -1,13 +1,13 @@
-//! A small generator of random numbers (splitmix64): a seed repeats a run on any machine.
+//! A small random number generator (splitmix64): a seed repeats a run on any machine.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The number that a variable has, or another one.
+/// Reads a number from an environment variable, with `otherwise` as the default.
 pub fn number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
-/// The seed that a variable names, or one of this second; it is printed, so that a run can be repeated.
+/// Reads a seed from an environment variable, or uses the current time, and prints it.
 pub fn seed(variable: &str) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.as_secs());
     let seed = number(variable, now);
@@ -15,26 +15,26 @@ pub fn seed(variable: &str) -> u64 {
     seed
 }
 
-/// The generator.
+/// A seeded random number generator.
 #[derive(Clone, Debug)]
 pub struct Random {
     state: u64,
 }
 
 impl Random {
-    /// One that begins anywhere.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
-    /// A generator of its own for one part of a run, so that parts do not move each other.
+    /// Creates an independent generator for one part of a run.
     pub fn part(seed: u64, part: u64) -> Self {
         let mut random = Self::new(seed ^ part.wrapping_mul(0xD6E8_FEB8_6659_FD93));
         random.any();
         random
     }
 
-    /// Any number.
+    /// Returns the next number.
     pub fn any(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.state;
@@ -43,23 +43,23 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from 0 to `count - 1`.
+    /// Returns a number in `0..count`.
     pub fn below(&mut self, count: usize) -> usize {
         let count = count.max(1) as u64;
         usize::try_from(self.any() % count).unwrap_or(0)
     }
 
-    /// A number of a range, both ends included.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         low + self.below(usize::try_from(high - low + 1).unwrap_or(1)) as i64
     }
 
-    /// True in so many of a hundred cases.
+    /// Returns true with a probability of `chance` percent.
     pub fn percent(&mut self, chance: usize) -> bool {
         self.below(100) < chance
     }
 
-    /// One of several.
+    /// Picks one of `choices`.
     pub fn of<'a, T: ?Sized>(&mut self, choices: &[&'a T]) -> &'a T {
         choices[self.below(choices.len())]
     }

@@ -1,5 +1,5 @@
-//! A TCP relay between a client and a server that can spoil the link: delay it, cut it
-//! after a number of bytes, swallow bytes, or close one direction only.
+//! A TCP relay that injects network faults: it can delay traffic, reset a connection after a number
+//! of bytes, discard bytes, or close one direction.
 
 use anyhow::{Context, Result};
 use std::{
@@ -17,7 +17,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Bytes moved at once; small, so that a cut falls where it should.
+/// Bytes copied per read; small, so that a cut lands at the intended offset.
 const CHUNK_BYTES: usize = 16 * 1024;
 
 /// A direction of the link.
@@ -32,18 +32,18 @@ pub enum Direction {
 /// What the relay does to one direction of every connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fault {
-    /// Bytes pass.
+    /// Bytes pass unchanged.
     #[default]
     None,
-    /// Each chunk waits first.
+    /// Each chunk is delayed.
     Delay(Duration),
-    /// The whole connection is reset after so many bytes of its own in this direction.
+    /// A connection is reset after it has carried this many bytes in this direction.
     CutAfter(u64),
-    /// Only this direction is closed, after so many bytes.
+    /// Only this direction is closed, after this many bytes.
     HalfCloseAfter(u64),
-    /// Bytes are read and thrown away.
+    /// Bytes are read and discarded.
     Swallow,
-    /// Nothing is read: the sender meets a full window.
+    /// Nothing is read, so the sender's TCP window fills up.
     Hold,
 }
 
@@ -88,7 +88,7 @@ impl Relay {
         Ok(Self { address, to_server, to_client, cut, bytes, accepting })
     }
 
-    /// Where clients connect.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -154,10 +154,10 @@ async fn carry(client: TcpStream, target: SocketAddr, mut link: Link) {
     }
 }
 
-/// The byte was reached at which the connection is to be cut.
+/// Signals that the connection has reached the offset at which it is cut.
 struct Cut;
 
-/// Moves the bytes of one direction.
+/// Forwards the bytes of one direction.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -217,7 +217,6 @@ async fn pump(
 mod tests {
     use super::*;
 
-    /// A server that sends back what it gets.
     async fn echo() -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let address = listener.local_addr().expect("address");

@@ -1,4 +1,4 @@
-//! Are rows where the map says? Reads every shard directly and compares with the catalog.
+//! Checks row placement by reading every shard directly and comparing with the catalog.
 
 use crate::sql;
 use anyhow::{Context, Result, bail, ensure};
@@ -9,27 +9,27 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// What a check has found.
+/// The result of a placement check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// Rows of the table on each shard, by the shard's name.
+    /// The table's row count on each shard, by shard name.
     pub rows: BTreeMap<String, u64>,
 }
 
 impl Found {
-    /// Rows on all shards together.
+    /// Returns the row count over all shards.
     pub fn total(&self) -> u64 {
         self.rows.values().sum()
     }
 
-    /// Shards that hold at least one row.
+    /// Returns the number of shards that hold at least one row.
     pub fn shards_used(&self) -> usize {
         self.rows.values().filter(|rows| **rows > 0).count()
     }
 }
 
-/// Counts a table's rows on every shard and fails if one is where the map does not say.
-/// `shards` are direct connections by the shards' names.
+/// Counts a table's rows on every shard and fails if a row is not on its owner. `shards` holds
+/// direct connections by shard name.
 pub async fn check(
     catalog: &Catalog,
     shards: &mut BTreeMap<String, Conn>,

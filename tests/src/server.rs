@@ -8,13 +8,13 @@ use shardline_local::{
 };
 use std::{ffi::OsString, fs, path::PathBuf, sync::OnceLock, time::Duration};
 
-/// How long a server may take to answer, recovery included.
+/// Timeout for a server to start, including crash recovery.
 const READY: Duration = Duration::from_secs(180);
 
-/// Which template: to be raised when what makes it changes.
+/// Version of the template data directory; increment it when its creation changes.
 const TEMPLATE: u32 = 1;
 
-/// A server, running unless it was killed. Its folder and port stay the same over restarts.
+/// A server, running unless it was killed. Its directory and port survive restarts.
 #[derive(Debug)]
 pub struct Server {
     process: Option<Process>,
@@ -25,22 +25,22 @@ pub struct Server {
     folder: Folder,
 }
 
-/// The account that every server of the tests has.
+/// Returns the account that every test server has.
 pub fn account() -> Account {
     Account { user: Account::USER.to_owned(), password: "for-tests-only".to_owned() }
 }
 
-/// The server programs of this machine, or those of the server that `SHARDLINE_TEST_SERVER` names, such as MySQL's.
+/// Finds the installed server binaries, or those named by `SHARDLINE_TEST_SERVER` (e.g. MySQL).
 pub fn programs() -> Result<Programs> {
     Ok(Programs::find(chosen().as_deref(), &Programs::default_folders())?)
 }
 
-/// The server that all tests are to use.
+/// Returns the server binary selected for all tests, if any.
 pub(crate) fn chosen() -> Option<PathBuf> {
     std::env::var_os("SHARDLINE_TEST_SERVER").map(PathBuf::from)
 }
 
-/// Whether all tests use MySQL's servers.
+/// Whether all tests run against MySQL.
 pub fn is_mysql() -> bool {
     static IS_MYSQL: OnceLock<bool> = OnceLock::new();
     *IS_MYSQL.get_or_init(|| programs().is_ok_and(|programs| !programs.is_mariadb()))
@@ -68,7 +68,7 @@ pub fn mysql_tool(name: &str) -> Result<PathBuf> {
     Ok(mysql_programs()?.server.with_file_name(name))
 }
 
-/// The data folder that all servers are copied from, made once for a machine and version.
+/// Returns the template data directory, which is created once per machine and version.
 fn template(programs: &Programs) -> Result<Template> {
     let user = rustix::process::geteuid().as_raw();
     let version = programs.short_version();
@@ -91,12 +91,12 @@ impl Server {
         Self::start_with(ServerTuning { buffer_pool_mib: 32, ..ServerTuning::default() }, 1).await
     }
 
-    /// Starts a fresh server with settings and a server id of its own.
+    /// Starts a fresh server with the given settings and server id.
     pub async fn start_with(tuning: ServerTuning, server_id: u32) -> Result<Self> {
         Self::start_in(tuning, server_id, Vec::new()).await
     }
 
-    /// Starts a fresh server with environment variables as well.
+    /// Starts a fresh server with extra environment variables.
     pub async fn start_in(
         tuning: ServerTuning,
         server_id: u32,
@@ -105,7 +105,7 @@ impl Server {
         Self::start_of(programs()?, tuning, server_id, environment).await
     }
 
-    /// Starts a fresh server of these programs, such as a MySQL's.
+    /// Starts a fresh server from the given binaries, such as MySQL's.
     pub async fn start_of(
         programs: Programs,
         tuning: ServerTuning,
@@ -129,7 +129,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts it again after [`Server::kill`].
+    /// Restarts the server after [`Server::kill`].
     pub async fn restart(&mut self) -> Result<()> {
         fs::create_dir_all(self.settings.temporary_dir()).context("making its tmpdir")?;
         let process = Process::start(
@@ -154,13 +154,13 @@ impl Server {
         .await
     }
 
-    /// Starts it again with one option more, which wins over those before.
+    /// Restarts the server with one extra option, which overrides earlier ones.
     pub async fn restart_with(&mut self, option: &str) -> Result<()> {
         self.settings.tuning.options.push(option.to_owned());
         self.restart().await
     }
 
-    /// kill -9.
+    /// Kills the server with SIGKILL.
     pub async fn kill(&mut self) -> Result<()> {
         match &mut self.process {
             Some(process) => process.kill().await,
@@ -173,34 +173,34 @@ impl Server {
         self.process.as_ref().context("the server is not running")
     }
 
-    /// A direct connection, around any proxy.
+    /// Connects directly to the server, bypassing the proxy.
     pub async fn connect(&self) -> Result<Conn> {
         sql::connect(self.options()).await
     }
 
-    /// Options of a direct connection, which stay the same over restarts.
+    /// Returns the options of a direct connection, which stay valid across restarts.
     pub fn options(&self) -> OptsBuilder {
         options(&self.settings.socket)
     }
 
-    /// What the server has said of indexes that it has damaged.
+    /// Returns the first error log line that reports index corruption, if any.
     pub fn damage(&self) -> Option<String> {
         let log = fs::read(&self.settings.error_log).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         log.lines().find(|line| line.contains("index corruption")).map(str::to_owned)
     }
 
-    /// Its port on the loopback address.
+    /// Returns the server's port on the loopback address.
     pub fn port(&self) -> u16 {
         self.settings.listen.port()
     }
 
-    /// Its unix socket.
+    /// Returns the path of the server's Unix socket.
     pub fn socket(&self) -> &PathBuf {
         &self.settings.socket
     }
 
-    /// Its temporary folder.
+    /// Returns the server's temporary directory.
     pub fn folder(&self) -> &std::path::Path {
         self.folder.path()
     }

@@ -1,9 +1,9 @@
-//! Short forms for SQL in tests.
+//! Helpers for running SQL in tests.
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, Opts, Row, Value, prelude::Queryable};
 
-/// Connects.
+/// Opens a connection.
 pub async fn connect(options: impl Into<Opts>) -> Result<Conn> {
     Conn::new(options.into()).await.context("connecting")
 }
@@ -19,7 +19,7 @@ pub async fn run(connection: &mut Conn, statements: &[impl AsRef<str>]) -> Resul
     Ok(())
 }
 
-/// A statement's rows, each column as text (`NULL` for null).
+/// Returns a statement's rows with each column as text (`NULL` for null).
 pub async fn rows(connection: &mut Conn, statement: &str) -> Result<Vec<Vec<String>>> {
     let rows: Vec<Row> = connection
         .query(statement)
@@ -28,7 +28,7 @@ pub async fn rows(connection: &mut Conn, statement: &str) -> Result<Vec<Vec<Stri
     Ok(rows.into_iter().map(|row| row.unwrap().iter().map(text).collect()).collect())
 }
 
-/// The one value of a statement, as text.
+/// Returns a statement's single value as text.
 pub async fn value(connection: &mut Conn, statement: &str) -> Result<String> {
     let rows = rows(connection, statement).await?;
     rows.into_iter()
@@ -45,7 +45,7 @@ pub fn error_number(error: &mysql_async::Error) -> Option<u16> {
     }
 }
 
-/// The number of the error that a statement must end with.
+/// Runs a statement that must fail and returns its error number.
 pub async fn error_of(connection: &mut Conn, statement: &str) -> Result<u16> {
     let error = connection.query_drop(statement).await.err();
     let error = error.with_context(|| format!("it succeeded: {}", shortened(statement)))?;

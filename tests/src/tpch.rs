@@ -1,34 +1,34 @@
-//! The tables of TPC-H with rows of our own making, and its 22 queries: a decision-support workload that joins
-//! everything with everything. Shapes, keys and distributions follow the benchmark's specification; texts are shorter,
-//! and dates, prices and flags hang together as they do there.
+//! The TPC-H tables with generated rows, and its 22 queries: a join-heavy decision-support
+//! workload. Schemas, keys and distributions follow the specification, as do the correlations
+//! between dates, prices and flags; text columns are shorter.
 
 mod rows;
 
 use std::fmt::Write;
 
-/// The 22 queries, in order. Each is one SELECT; the one that the benchmark writes with a view has it as a common table
-/// expression.
+/// Returns the 22 queries in order. Each is one SELECT; the query that the benchmark writes with a
+/// view uses a common table expression instead.
 pub fn queries() -> Vec<&'static str> {
     let text = include_str!("tpch/queries.sql");
     text.split(";\n").map(str::trim).filter(|query| !query.is_empty()).collect()
 }
 
-/// How the tables are spread.
+/// How the tables are sharded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// On one server, without clauses.
+    /// No sharding clauses, for a single server.
     Plain,
-    /// Line items beside their orders, offers beside their parts, all by hash.
+    /// Line items colocated with orders and `partsupp` with parts, all by hash.
     ByOrder,
-    /// Line items and offers beside their parts, orders beside their customers by range, and suppliers everywhere.
+    /// Line items and `partsupp` with parts, orders with customers by range, suppliers broadcast.
     ByPart,
 }
 
-/// The tables, those first that others name.
+/// The tables, referenced ones first.
 const TABLES: [&str; 8] =
     ["region", "nation", "supplier", "part", "customer", "partsupp", "orders", "lineitem"];
 
-/// CREATE TABLE for all tables. `scale`: 1 is a gigabyte.
+/// Returns CREATE TABLE statements for all tables. A `scale` of 1 is 1 GB.
 pub fn create(layout: Layout, scale: f64) -> Vec<String> {
     let third = rows::counts(scale).customers / 3;
     let ranges = format!(
@@ -54,7 +54,7 @@ pub fn create(layout: Layout, scale: f64) -> Vec<String> {
     statements.zip(TABLES).map(|(create, table)| format!("{create} {}", spread(table))).collect()
 }
 
-/// INSERT statements for all rows, of some hundred rows each.
+/// Returns INSERT statements for all rows, in batches of several hundred.
 pub fn fill(scale: f64) -> impl Iterator<Item = String> {
     const ROWS: usize = 500;
     TABLES.into_iter().flat_map(move |table| {

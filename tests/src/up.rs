@@ -1,4 +1,4 @@
-//! One `shardline up` with everything in it, on ports of its own.
+//! A complete `shardline up` cluster on exclusive ports.
 
 use crate::{
     folder::Folder,
@@ -23,30 +23,30 @@ use std::{
     time::Duration,
 };
 
-/// How long the cluster may take to be ready. The promise is 10 s on an idle machine.
+/// Timeout for the cluster to become ready. The target is 10 s on an idle machine.
 const READY: Duration = Duration::from_secs(180);
-/// How long it may take to stop.
+/// Timeout for the cluster to stop.
 const STOP: Duration = Duration::from_secs(40);
 
-/// A running `shardline up`, in the foreground of a process of ours.
+/// A running `shardline up`, in the foreground of a child process.
 #[derive(Debug)]
 pub struct UpCluster {
     process: Process,
     folder: Folder,
     sql: Port,
     console: Port,
-    /// Reserved for its metadata nodes and servers, even while it is down.
+    /// Ports reserved for the metadata nodes and servers, even while the cluster is down.
     _internal: Port,
-    /// Variables of its process.
+    /// Environment variables of the process.
     variables: Vec<(OsString, OsString)>,
 }
 
 /// The part of a cluster's `run.json` that tests need.
 #[derive(Debug, Deserialize)]
 pub struct RunFile {
-    /// The process.
+    /// The process id.
     pub pid: u32,
-    /// Whether it takes statements.
+    /// Whether the cluster accepts statements.
     pub ready: bool,
     /// The proxy's port.
     pub sql_port: u16,
@@ -55,12 +55,12 @@ pub struct RunFile {
 }
 
 impl UpCluster {
-    /// Starts a cluster with more arguments and an optional `cluster.yaml`.
+    /// Starts a cluster with extra arguments and an optional `cluster.yaml`.
     pub async fn start(arguments: &[&str], yaml: Option<&str>) -> Result<Self> {
         Self::start_with(arguments, yaml, &[]).await
     }
 
-    /// The same with variables for its process.
+    /// Like [`UpCluster::start`], with environment variables for the process.
     pub async fn start_with(
         arguments: &[&str],
         yaml: Option<&str>,
@@ -94,7 +94,7 @@ impl UpCluster {
         Ok(cluster)
     }
 
-    /// Ends what is left of its servers: they would write into a folder that is about to go.
+    /// Kills leftover servers, which would write to a directory that is about to be removed.
     fn end_servers(&self) {
         let folders = fs::read_dir(self.dir().join("shards")).into_iter().flatten().flatten();
         let folders: Vec<PathBuf> = folders.map(|entry| entry.path().join("data")).collect();
@@ -113,7 +113,7 @@ impl UpCluster {
         }
     }
 
-    /// Starts it again on its folder, after it has ended.
+    /// Restarts the cluster in its directory after it has exited.
     pub async fn restart(&mut self, arguments: &[&str]) -> Result<()> {
         let arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();
         let ports = [&self.sql, &self.console];
@@ -142,12 +142,12 @@ impl UpCluster {
         .await
     }
 
-    /// The cluster's own folder.
+    /// Returns the cluster's directory.
     pub fn dir(&self) -> PathBuf {
         self.folder.path().join("c")
     }
 
-    /// What the process says of itself.
+    /// Reads the cluster's `run.json`.
     pub fn run_file(&self) -> Result<RunFile> {
         read_run(&self.dir())
     }
@@ -162,17 +162,17 @@ impl UpCluster {
         self.console.number()
     }
 
-    /// The certificate that clients can check the proxy with.
+    /// Returns the path of the CA certificate that verifies the proxy.
     pub fn authority(&self) -> PathBuf {
         self.dir().join("tls/ca.pem")
     }
 
-    /// The process.
+    /// Returns the `shardline up` process.
     pub fn process(&mut self) -> &mut Process {
         &mut self.process
     }
 
-    /// SIGTERM, and waits for an orderly end.
+    /// Sends SIGTERM and waits for a graceful shutdown.
     pub async fn stop(&mut self) -> Result<()> {
         let status = self.process.terminate(crate::timing::limit(STOP)).await?;
         ensure!(status.success(), "ended with {status}: {}", self.process.log_tail());
@@ -184,12 +184,12 @@ impl UpCluster {
         client_options(self.sql_port())
     }
 
-    /// A client connection as root.
+    /// Connects to the proxy as root.
     pub async fn connect(&self) -> Result<Conn> {
         sql::connect(self.options()).await
     }
 
-    /// A connection to a shard's server, around the proxy.
+    /// Connects directly to a shard's server, bypassing the proxy.
     pub async fn connect_shard(&self, name: &str) -> Result<Conn> {
         let password = fs::read_to_string(self.dir().join("backend.password"))?;
         let socket = self.dir().join(format!("{name}.sock"));
@@ -200,12 +200,12 @@ impl UpCluster {
         sql::connect(options).await
     }
 
-    /// The catalog as the metadata service has it.
+    /// Fetches the catalog from the metadata service.
     pub async fn catalog(&self) -> Result<Arc<Catalog>> {
         catalog(self.run_file()?.meta).await
     }
 
-    /// Runs `shardline VERB --dir <this cluster's> ...` to its end.
+    /// Runs `shardline VERB --dir <this cluster's> ...` to completion.
     pub async fn command(&self, verb: &str, arguments: &[&str]) -> Result<Output> {
         let dir = self.dir();
         let mut all = vec![verb.as_ref(), "--dir".as_ref(), dir.as_os_str()];
@@ -222,7 +222,7 @@ impl Drop for UpCluster {
     }
 }
 
-/// The catalog of the metadata service at these addresses.
+/// Fetches the catalog from the metadata service at these addresses.
 pub async fn catalog(endpoints: Vec<String>) -> Result<Arc<Catalog>> {
     let shutdown = Shutdown::new();
     let client = MetaClient::connect(ClientConfig::new(endpoints), &shutdown).await?;
@@ -240,7 +240,7 @@ pub fn client_options(port: u16) -> OptsBuilder {
         .user(Some("root"))
 }
 
-/// Runs the binary to its end.
+/// Runs the `shardline` binary to completion.
 pub async fn run_shardline(
     arguments: impl IntoIterator<Item = impl AsRef<std::ffi::OsStr>>,
 ) -> Result<Output> {

@@ -1,4 +1,4 @@
-//! Bounded waits on states.
+//! Polls for a condition with a timeout.
 
 use anyhow::{Result, bail};
 use std::{
@@ -8,7 +8,7 @@ use std::{
 
 const POLL: Duration = Duration::from_millis(20);
 
-/// A reason to stop waiting: the state will never come.
+/// An error that ends a wait early because the condition can never be met.
 #[derive(Debug)]
 pub struct Hopeless(pub String);
 
@@ -20,9 +20,8 @@ impl std::fmt::Display for Hopeless {
 
 impl std::error::Error for Hopeless {}
 
-/// Asks until there is an answer, at most for [`crate::timing::limit`] of `limit`.
-/// `probe` says why there is none
-/// yet, or that there will be none ([`Hopeless`]).
+/// Calls `probe` until it succeeds, for at most [`crate::timing::limit`] of `limit`. Its error
+/// explains why the condition is not met yet; a [`Hopeless`] error ends the wait.
 pub async fn until<T, F>(what: &str, limit: Duration, mut probe: impl FnMut() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,

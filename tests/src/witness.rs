@@ -1,5 +1,5 @@
-//! Clients that write rows on two shards and know which of them must be there. Each read checks that nothing is
-//! missing that was acknowledged to anybody: an answer of a server that is no primary any more shows here.
+//! Clients that write rows on two shards and track which must exist. Each read checks for every row
+//! acknowledged to any client, which detects stale reads from a former primary.
 
 use crate::{sql, wait};
 use anyhow::{Context, Result, bail, ensure};
@@ -16,19 +16,19 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinHandle};
 
-/// How many there are.
+/// Number of clients.
 pub const CLIENTS: u32 = 6;
 /// A statement that takes longer is stuck.
 const STUCK: Duration = Duration::from_secs(45);
-/// Where proxies may fail, one that is silent for so long is left.
+/// If proxies may fail, a client leaves one that is unresponsive for this long.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Between two attempts to find a proxy.
+/// Pause between attempts to find a proxy.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// What each account has at first.
+/// Initial balance of each account.
 const BALANCE: i64 = 1_000;
-/// How long transactions may be undecided at the end.
+/// How long transactions may remain in doubt at the end.
 const DECIDED: Duration = Duration::from_secs(60);
-/// Nothing was done, as the server says.
+/// Error numbers that guarantee that the statement had no effect.
 const NOT_DONE: [u16; 7] = [1213, 1205, 1429, 1290, 1040, 1235, 9101];
 
 /// One of the two shards, by the value of `place`.
@@ -41,7 +41,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// The value of `place`.
+    /// Returns the value of the `place` column for this shard.
     pub fn number(self) -> u32 {
         match self {
             Place::One => 1,
@@ -58,25 +58,25 @@ impl Place {
     }
 }
 
-/// A row: place, client, number.
+/// A row: place, client and sequence number.
 pub type Entry = (u32, u32, u32);
 
-/// What all clients saw.
+/// The combined observations of all clients.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Rows that were acknowledged.
     pub acknowledged: BTreeSet<Entry>,
-    /// Rows that may be there.
+    /// Rows whose insert has an unknown outcome.
     pub unknown: BTreeSet<Entry>,
-    /// How many are not there, as a server said.
+    /// Number of inserts that a server rejected.
     pub refused: u64,
-    /// Statements outside of transactions that failed, with their errors.
+    /// Failed autocommit statements, with their errors.
     pub failed_alone: Vec<String>,
-    /// Transfers that were acknowledged.
+    /// Number of acknowledged transfers.
     pub transfers: u64,
 }
 
-/// Makes the tables that the clients use, on two shards.
+/// Creates the clients' tables on two shards.
 pub async fn create(connection: &mut Conn) -> Result<()> {
     let by = "SHARD BY LIST (place) (VALUES IN (1) ON s1, VALUES IN (2) ON s2)";
     let entry = format!(
@@ -93,7 +93,7 @@ pub async fn create(connection: &mut Conn) -> Result<()> {
     sql::run(connection, &["CREATE DATABASE f", &entry, &account, &rows]).await
 }
 
-/// Everything acknowledged is there, and nothing else but what may be.
+/// Checks that all acknowledged rows exist, and that any others had unknown outcomes.
 pub async fn check(options: &Opts, seen: &Seen) -> Result<()> {
     let mut connection = sql::connect(options.clone()).await?;
     let all = format!("SELECT place, client, n FROM f.entry WHERE client < {CLIENTS}");
@@ -114,23 +114,23 @@ pub async fn check(options: &Opts, seen: &Seen) -> Result<()> {
     .await
 }
 
-/// Where a client finds the cluster.
+/// The proxies that a client may connect to.
 #[derive(Clone, Debug)]
 pub struct Proxies {
-    /// Each of them.
+    /// Connection options for each proxy.
     pub all: Vec<Opts>,
-    /// Whether they may fail; else a session that ends is an error.
+    /// Whether proxies may fail; if not, a lost session is an error.
     pub may_fail: bool,
 }
 
-/// What the clients tell each other.
+/// State shared between the clients.
 struct Together {
     successes: [watch::Sender<Instant>; 2],
-    /// Rows that were acknowledged to anybody.
+    /// Number of rows acknowledged to any client, for each shard.
     acknowledged: [AtomicU64; 2],
 }
 
-/// All clients.
+/// The running clients.
 pub struct Clients {
     stop: Shutdown,
     running: Vec<JoinHandle<Result<Seen>>>,
@@ -138,7 +138,7 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// All of them at one proxy, which does not fail.
+    /// Starts all clients on one proxy, which must not fail.
     pub fn start(proxy: &Opts) -> Self {
         let proxies = Proxies { all: vec![proxy.clone()], may_fail: false };
         let mut clients = Self::none();
@@ -146,7 +146,7 @@ impl Clients {
         clients
     }
 
-    /// None yet.
+    /// Creates an empty set of clients.
     pub fn none() -> Self {
         let now = Instant::now();
         let together = Together {
@@ -156,7 +156,7 @@ impl Clients {
         Self { stop: Shutdown::new(), running: Vec::new(), together: Arc::new(together) }
     }
 
-    /// Adds one of [`CLIENTS`], which `spawn` runs.
+    /// Adds one of the [`CLIENTS`] clients and runs it with `spawn`.
     pub fn add(
         &mut self,
         proxies: Proxies,
@@ -177,7 +177,7 @@ impl Clients {
         self.running.push(spawn(Box::pin(run)));
     }
 
-    /// When a write at a place that was *begun* after `after` first succeeded.
+    /// Waits for a successful write to `place` that *started* after `after`; returns the time.
     pub async fn success_after(
         &self,
         place: Place,
@@ -202,7 +202,7 @@ impl Clients {
         }
     }
 
-    /// Ends them; what they saw together.
+    /// Stops the clients and returns their combined observations.
     pub async fn finish(self) -> Result<Seen> {
         self.stop.trigger();
         let mut all = Seen::default();
@@ -218,19 +218,19 @@ impl Clients {
     }
 }
 
-/// What became of a statement.
+/// The outcome of a statement.
 enum Answer {
     Done(Option<(u64, u64)>),
-    /// The server's number.
+    /// Failed with this error number.
     Failed(u16),
-    /// Nobody knows: the proxy is gone, or silent.
+    /// Unknown: the proxy is down or unresponsive.
     Lost,
 }
 
 struct Client {
     number: u32,
     proxies: Proxies,
-    /// The proxy that it uses.
+    /// Index of the proxy in use.
     at: usize,
     connection: Option<Conn>,
     together: Arc<Together>,
@@ -321,7 +321,7 @@ impl Client {
         Ok(())
     }
 
-    /// All that was acknowledged is there, and nothing that was refused.
+    /// Checks that all acknowledged rows exist and no rejected row does.
     async fn count(&mut self, place: Place) -> Result<()> {
         let of_place = |all: &BTreeSet<Entry>| {
             all.iter().filter(|entry| entry.0 == place.number()).count() as u64
@@ -344,7 +344,7 @@ impl Client {
         Ok(())
     }
 
-    /// One from each account of the client to its other one.
+    /// Transfers 1 between the client's two accounts, which are on different shards.
     async fn transfer(&mut self) -> Result<()> {
         let of = |place: u32, by: i32| {
             format!(

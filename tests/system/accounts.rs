@@ -1,13 +1,13 @@
-//! Accounts on several shards, for suites that transfer between them.
+//! A sharded table of bank accounts, for tests that run cross-shard transfers.
 
 use anyhow::Result;
 use mysql_async::Conn;
 use shardline_tests::sql;
 
-/// What each account has at first.
+/// Initial balance of each account.
 pub(crate) const BALANCE: u64 = 100;
 
-/// Makes `bank.account` by hash with accounts 1 to `count`.
+/// Creates `bank.account`, sharded by hash, with accounts 1 to `count`.
 pub(crate) async fn make(client: &mut Conn, count: u64) -> Result<()> {
     let rows: Vec<String> = (1..=count).map(|id| format!("({id}, {BALANCE})")).collect();
     let statements = [

@@ -1,4 +1,5 @@
-//! Alarms of a real cluster: a server that is killed raises one, others are told, and its return ends it.
+//! Tests alarms: killing a server raises one and notifies receivers; restarting it clears the
+//! alarm.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
@@ -16,7 +17,7 @@ use tokio::{
 
 const SOON: Duration = Duration::from_secs(90);
 
-/// Takes requests and tells their bodies.
+/// Starts a webhook receiver. Returns its URL and a channel of request bodies.
 pub(crate) async fn receiver() -> Result<(String, mpsc::Receiver<Value>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
@@ -44,7 +45,7 @@ pub(crate) async fn receiver() -> Result<(String, mpsc::Receiver<Value>)> {
     Ok((url, bodies))
 }
 
-/// Takes e-mails and tells them.
+/// Starts a mail server. Returns its URL and a channel of messages.
 async fn mail_server() -> Result<(String, mpsc::Receiver<String>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("smtp://{}", listener.local_addr()?);
@@ -79,7 +80,7 @@ async fn mail_server() -> Result<(String, mpsc::Receiver<String>)> {
     Ok((url, letters))
 }
 
-/// Waits for what is told of an alarm of a rule.
+/// Waits for a notification that an alarm of `rule` is in `state`.
 async fn told(bodies: &mut mpsc::Receiver<Value>, rule: &str, state: &str) -> Result<Value> {
     let wanted = async {
         loop {
@@ -165,7 +166,7 @@ async fn a_killed_server_raises_an_alarm_and_its_return_ends_it() -> Result<()> 
     cluster.stop().await
 }
 
-/// One copy of a broadcast table is changed behind the cluster's back, and a read checks itself.
+/// Changes one copy of a broadcast table directly, so that a read's self-check fails.
 async fn answers_differ(cluster: &UpCluster, bodies: &mut mpsc::Receiver<Value>) -> Result<()> {
     let mut client = cluster.connect().await?;
     let statements = [

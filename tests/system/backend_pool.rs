@@ -1,6 +1,6 @@
-//! Backend connections and pools of the proxy against a real server: state is put back,
-//! statements are kept and bounded, limits hold, nothing half read is reused, and a dead
-//! server is noticed, as is its return.
+//! Tests the proxy's backend connections and pools against a real server: session state is
+//! restored, prepared statements are cached and bounded, limits hold, partly read connections are
+//! not reused, and a server's failure and recovery are detected.
 
 use anyhow::{Context, Result, bail, ensure};
 use shardline_backend::{
@@ -21,7 +21,7 @@ use std::{
 };
 
 const SHARD: ShardId = ShardId(1);
-/// Of a session without a database whose client is a new one.
+/// The connection class of a modern client's session without a default database.
 pub(crate) const PLAIN: ConnClass = ConnClass {
     deprecate_eof: true,
     found_rows: false,
@@ -41,7 +41,7 @@ fn catalog(server: &Server) -> Catalog {
     Catalog { shards: [(SHARD, Arc::new(shard))].into(), ..Catalog::default() }
 }
 
-/// Pools over one server, with their background work.
+/// Pools for one server, with their background tasks.
 struct Pools {
     pools: Arc<PoolSet>,
     shutdown: Shutdown,

@@ -1,4 +1,5 @@
-//! What calls reach, where one server has nothing to compare with: other proxies, rights, and what is refused.
+//! Tests stateful function calls in cases with no single-server equivalent: across proxies, under
+//! privileges, and where they are rejected.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};

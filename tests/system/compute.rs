@@ -1,14 +1,12 @@
-//! Reads whose rows are brought to one server: what they leave behind, their limits, and what
-//! ends them.
+//! Tests queries that materialize rows on a compute node: cleanup, limits and cancellation.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, sql, wait};
 use std::time::Duration;
 
-/// Rows of the table.
 const ROWS: i64 = 300;
-/// A join that brings the whole table.
+/// A join that materializes the whole table.
 const JOIN: &str = "SELECT COUNT(*), SUM(a.n) FROM t a JOIN t b ON b.id = a.n";
 
 pub(crate) async fn start(yaml: &str) -> Result<Cluster> {
@@ -37,7 +35,7 @@ pub(crate) async fn client(cluster: &Cluster) -> Result<Conn> {
     Ok(client)
 }
 
-/// What the join answers.
+/// Returns the expected result of the join.
 fn expected() -> Vec<Vec<String>> {
     vec![vec![ROWS.to_string(), (0..ROWS).map(|id| id / 2).sum::<i64>().to_string()]]
 }

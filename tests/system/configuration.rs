@@ -1,5 +1,4 @@
-//! The configuration as one file, on a cluster of its own: there and back without a change, planned, applied, out of
-//! date, and back again.
+//! Tests declarative configuration: a no-op export and apply, plans, stale plans and rollback.
 
 use crate::{
     api::http::Caller,
@@ -15,7 +14,7 @@ const CLUSTER: &str = "apiVersion: shardline/v1\ncluster: bank\nshards: 2\ndatab
     account: {shard_by: hash(customer_id)}\n      txn: {shard_by: hash(customer_id), colocate: account}\n\
     users: {root: {password: ''}}\nlimits: {shard_connections_max: 60}\n";
 
-/// A file beside the cluster's folder.
+/// Writes files next to the cluster's directory.
 struct Files(PathBuf);
 
 impl Files {

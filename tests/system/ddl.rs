@@ -1,5 +1,5 @@
-//! Schema changes over the shards: every shard makes them or none, whoever dies, and no statement meets two
-//! schemas. What they answer is compared in `tests/system/differential`.
+//! Tests distributed DDL: it is atomic across shards whichever process crashes, and no statement
+//! sees two schemas. The differential tests compare its responses.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -13,9 +13,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Rows of the table.
 const ROWS: i64 = 90;
-/// A dead proxy's lease, the fence, and the work itself.
+/// Timeout for a crashed proxy's lease to expire, its fencing, and the DDL itself.
 const TAKEOVER_MAX: Duration = Duration::from_secs(90);
 
 async fn start(proxies: usize) -> Result<Cluster> {
@@ -36,7 +35,7 @@ async fn client(cluster: &Cluster, proxy: usize) -> Result<Conn> {
     Ok(client)
 }
 
-/// The columns of `t` on each shard, and in the catalog last.
+/// Returns the columns of `t` on each shard, followed by those in the catalog.
 async fn columns(cluster: &Cluster) -> Result<Vec<String>> {
     let mut found = Vec::new();
     for shard in &cluster.shards {
@@ -56,7 +55,7 @@ async fn columns(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(found)
 }
 
-/// All shards and the catalog have the same columns, which come back.
+/// Checks that all shards and the catalog have the same columns, and returns them.
 async fn agreed(cluster: &Cluster) -> Result<String> {
     let found = columns(cluster).await?;
     let (catalog, shards) = found.split_last().context("no columns")?;
@@ -215,7 +214,7 @@ async fn single_tables_are_made_beside_those_that_they_refer_to() -> Result<()> 
     Ok(())
 }
 
-/// What a client of the racing test has seen.
+/// Client statistics of the test that races statements against DDL.
 #[derive(Default)]
 struct Seen {
     statements: AtomicU64,

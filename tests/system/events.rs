@@ -1,5 +1,5 @@
-//! What goes wrong is reported: a crashed task, a new primary, failing statements, a webhook that
-//! refuses a message.
+//! Tests that failures are reported: a panicked task, a new primary, failing statements, and a
+//! webhook that rejects a message.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};

@@ -1,4 +1,4 @@
-//! A load balancer that says for whom it connects, by the PROXY protocol.
+//! Tests the PROXY protocol, by which a load balancer passes on a client's address.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -9,11 +9,11 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// The client that version 2's header speaks of: 192.0.2.7, port 50000.
+/// A version 2 header for the client 192.0.2.7, port 50000.
 const HEADER: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x07\xc0\x00\x02\x08\xc3\x50\x0c\xea";
 
-/// Takes one client after the other to the proxy, and says so with this header.
+/// Forwards clients to the proxy one at a time, each preceded by `header`.
 async fn balancer(proxy: u16, header: &'static [u8]) -> Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;

@@ -1,5 +1,5 @@
-//! Global unique indexes: no two rows of any shards have the same value, whoever writes them at once, and the
-//! index says what the rows say.
+//! Tests global unique indexes: values stay unique across shards under concurrent writes, and the
+//! index stays consistent with the rows.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -9,9 +9,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// Clients that write at once.
+/// Number of concurrent writers.
 const WRITERS: i64 = 16;
-/// Values that they write.
+/// Number of distinct values that the writers use.
 const VALUES: i64 = 12;
 
 async fn start(proxies: usize) -> Result<Cluster> {
@@ -37,7 +37,7 @@ async fn client(cluster: &Cluster, proxy: usize) -> Result<Conn> {
     Ok(client)
 }
 
-/// SELECTs that each shard has run.
+/// Returns the number of SELECTs that each shard has run.
 async fn shard_reads(cluster: &Cluster) -> Result<Vec<u64>> {
     let mut found = Vec::new();
     for shard in &cluster.shards {
@@ -48,7 +48,7 @@ async fn shard_reads(cluster: &Cluster) -> Result<Vec<u64>> {
     Ok(found)
 }
 
-/// The index holds exactly what the rows say, each where it belongs.
+/// Checks that the index matches the rows exactly, with each entry on its owner.
 async fn agrees(cluster: &Cluster) -> Result<()> {
     let mut client = client(cluster, 0).await?;
     let catalog = cluster.catalog().await?;
@@ -117,7 +117,7 @@ async fn sixteen_writers_never_write_one_value_twice() -> Result<()> {
     agrees(&cluster).await
 }
 
-/// Clients take and free values that others want, as rows of their own.
+/// Clients compete to claim and release values, each using its own rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn values_that_are_free_can_be_taken() -> Result<()> {
     const ROUNDS: u64 = 40;
@@ -268,10 +268,10 @@ async fn every_way_of_writing_keeps_it() -> Result<()> {
     Ok(())
 }
 
-/// Rows that are there before an index, and those that clients change while it is filled.
+/// Number of rows that exist before the index and are changed during its backfill.
 const FILLED: i64 = 12_000;
 
-/// Changes rows of its own until told to stop; how often.
+/// Updates the client's own rows until stopped. Returns the number of changes.
 async fn change_rows(mut client: Conn, number: i64, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut done = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -343,7 +343,7 @@ async fn an_index_is_filled_while_clients_write() -> Result<()> {
     Ok(())
 }
 
-/// Tables as clients would make them on one server.
+/// A table as it would be defined for a single server.
 const ACCOUNTS: &str = "CREATE TABLE account (id BIGINT AUTO_INCREMENT PRIMARY KEY, mail VARCHAR(40) NOT NULL UNIQUE, \
     country CHAR(2), tax VARCHAR(20), note TEXT, UNIQUE KEY person (country, tax)) SHARD BY HASH (id)";
 

@@ -1,4 +1,4 @@
-//! Inspections of a real cluster: what drifts is found, and gone when the printed fix was run.
+//! Tests inspections: drift is detected, and running the suggested fix clears the finding.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
@@ -7,9 +7,9 @@ use serde_json::Value;
 use shardline_tests::{UpCluster, sql, wait};
 use std::time::Duration;
 
-/// What is scheduled is looked at every 15 seconds.
+/// Timeout for a scheduled inspection; the scheduler runs every 15 s.
 const MADE: Duration = Duration::from_secs(120);
-/// What is true of every small cluster on one machine.
+/// Findings expected on every small single-machine cluster.
 const EXPECTED: [&str; 6] = [
     "no_replica",
     "nodes_too_few",
@@ -18,7 +18,7 @@ const EXPECTED: [&str; 6] = [
     "no_primary_key",
     "backup_old",
 ];
-/// What is up to the server's version, and to the machine's disk.
+/// Findings that depend on the server version or the machine's disk.
 const ALLOWED: [&str; 3] = ["snapshot_isolation_off", "disk_full", "disk_filling"];
 
 fn checks(report: &Value) -> Result<Vec<&str>> {

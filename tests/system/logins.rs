@@ -1,4 +1,5 @@
-//! What accounts ask of those who log in besides a password, with MariaDB's own client: a signature, TLS, a certificate.
+//! Tests login requirements beyond passwords with the MariaDB client: signatures, TLS,
+//! certificates.
 
 use anyhow::{Context, Result, ensure};
 use shardline_local::certificates::{Authority, Signed};
@@ -6,7 +7,7 @@ use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::{fs, path::Path, process::Stdio};
 use tokio::process::Command;
 
-/// Logs in; the number of the error, 0 for success.
+/// Logs in and returns the error number, or 0 on success.
 async fn login(port: u16, user: &str, password: &str, more: &[&str]) -> Result<u16> {
     let output = Command::new("mariadb")
         .args(["--no-defaults", "-h", "127.0.0.1", "-P", &port.to_string(), "-u", user, "-N", "-B"])

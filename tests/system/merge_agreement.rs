@@ -1,5 +1,5 @@
-//! What the proxy's merge makes of shards' rows is what one real server makes of the whole
-//! table: order under many collations, averages, sums of doubles.
+//! Tests that merging shard results matches a real server's result for the whole table: ordering
+//! under many collations, averages, and sums of doubles.
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};

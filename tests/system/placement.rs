@@ -1,4 +1,4 @@
-//! Rows are where the map says: every kind of table, read on every shard directly.
+//! Tests row placement for every table type by reading each shard directly.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};

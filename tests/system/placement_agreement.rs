@@ -1,9 +1,9 @@
-//! The Rust function from a key to its place agrees with the SQL predicate on a real
-//! server, for random keys of each accepted column type and collation: slots, order,
-//! equality, range and list predicates; and for awkward literals of every kind, as compared and as
-//! stored. It needs `mariadbd` and `mariadb-install-db`, and starts a server of its own.
+//! Tests that the Rust placement function agrees with the SQL predicate on a real server. It covers
+//! random keys of every accepted type and collation (slots, order, equality, range and list
+//! predicates) and edge-case literals, both compared and stored. It needs `mariadbd` and
+//! `mariadb-install-db`, and starts its own server.
 //!
-//! `SHARDLINE_AGREEMENT_KEYS=100000` takes so many keys of each type instead of 10,000 (nightly).
+//! `SHARDLINE_AGREEMENT_KEYS=100000` uses that many keys per type instead of 10,000 (nightly).
 
 mod random;
 
@@ -26,12 +26,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Random keys of each type, if nothing else is said.
+/// Default number of random keys per type.
 const KEYS: usize = 10_000;
 const ROWS_PER_INSERT: usize = 5_000;
-/// Keys that are checked again under other settings of the session.
+/// Number of keys that are rechecked under other session settings.
 const KEYS_AGAIN: usize = 2_000;
-/// Rows of the small table that awkward literals are compared with.
+/// Number of rows in the table that edge-case literals are compared with.
 const PROBED: usize = 500;
 
 fn keys_wanted() -> Result<usize> {
@@ -41,7 +41,7 @@ fn keys_wanted() -> Result<usize> {
     }
 }
 
-/// A server on a unix socket in a temporary folder; killed and removed when dropped.
+/// A server on a Unix socket in a temporary directory; killed and removed when dropped.
 struct Server {
     process: Child,
     folder: tempfile::TempDir,
@@ -266,7 +266,7 @@ fn awkward_literals() -> Vec<Literal<'static>> {
     literals
 }
 
-/// Makes the case's table and reads the key types from the server's own description.
+/// Creates the case's table and reads the key types from the server's metadata.
 async fn create(connection: &mut Conn, table: &str, columns: &[&str]) -> Result<Case> {
     let definitions: Vec<String> = columns
         .iter()
@@ -339,7 +339,7 @@ async fn check_slots(connection: &mut Conn, table: &str, case: &Case, keys: &[Ke
     Ok(())
 }
 
-/// The server's order and equality are those of the canonical keys.
+/// Checks that the server's order and equality match those of the canonical keys.
 async fn check_order(connection: &mut Conn, table: &str, case: &Case, keys: &[Key]) -> Result<()> {
     let names: Vec<String> = case.names().iter().map(|name| quote_identifier(name)).collect();
     let columns = names.join(", ");
@@ -360,8 +360,8 @@ async fn check_order(connection: &mut Conn, table: &str, case: &Case, keys: &[Ke
     Ok(())
 }
 
-/// MariaDB's sort (not its comparison) takes texts under NO PAD that differ only in NULs at
-/// the end for equal.
+/// MariaDB's sort (but not its comparison) treats NO PAD strings that differ only in trailing NULs
+/// as equal.
 fn sort_as_equal(left: &Key, right: &Key) -> bool {
     let without = |key: &Key| match key.as_slice() {
         [KeyPart::Text(bytes)] => {
@@ -373,7 +373,7 @@ fn sort_as_equal(left: &Key, right: &Key) -> bool {
     without(left).is_some() && without(left) == without(right)
 }
 
-/// Each shard's predicate selects exactly the rows of the keys that it owns.
+/// Checks that each shard's predicate selects exactly the rows that it owns.
 async fn check_predicates(
     connection: &mut Conn,
     table: &str,
@@ -406,7 +406,7 @@ async fn check_predicates(
     Ok(())
 }
 
-/// Units of every kind select exactly the rows of the keys that they contain.
+/// Checks that units of every kind select exactly the rows of their keys.
 async fn check_units(connection: &mut Conn, table: &str, case: &Case, keys: &[Key]) -> Result<()> {
     let names = case.names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -438,7 +438,7 @@ async fn check_units(connection: &mut Conn, table: &str, case: &Case, keys: &[Ke
     Ok(())
 }
 
-/// A hash, a range and two list placements made from the keys themselves.
+/// Builds one hash, one range and two list placements from the keys.
 fn placements(case: &Case, keys: &[Key], shards: &[ShardId; 3]) -> Vec<Placement> {
     let mut bounds: Vec<Key> = keys.iter().step_by(keys.len() / 20).cloned().collect();
     bounds.sort_by(|left, right| compare_keys(left, right, &case.types));
@@ -466,7 +466,7 @@ fn placements(case: &Case, keys: &[Key], shards: &[ShardId; 3]) -> Vec<Placement
     placements
 }
 
-/// Awkward literals: where a place is claimed, the server compares and stores so.
+/// Checks that each edge-case literal that maps to a key is compared and stored as that key.
 async fn check_literals(
     connection: &mut Conn,
     table: &str,

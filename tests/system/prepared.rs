@@ -1,5 +1,5 @@
-//! What prepared statements can do that few clients ask for: cursors, and many rows of parameters at once. The same
-//! packets go to one server and to a cluster, and the same come back.
+//! Tests rarely used prepared statement features: cursors and bulk execution. The same packets go
+//! to a single server and a cluster, and the responses must match.
 
 use anyhow::{Context, Result, ensure};
 use bytes::{Bytes, BytesMut};
@@ -21,7 +21,7 @@ const TABLE: [&str; 3] = [
     "CREATE TABLE p.log (id INT NOT NULL PRIMARY KEY, v INT)",
 ];
 
-/// A client that speaks the protocol itself.
+/// A raw MySQL protocol client.
 struct Peer {
     backend: Backend,
 }
@@ -59,7 +59,7 @@ impl Peer {
         Ok(ok.statement_id)
     }
 
-    /// Packets up to the one that ends something, and what of its flags is about cursors.
+    /// Reads packets up to EOF. Returns its `CURSOR_EXISTS` and `LAST_ROW_SENT` flags.
     async fn until_end(&mut self, packets: &mut Vec<Bytes>) -> Result<(bool, bool)> {
         loop {
             let packet = self.read().await?;
@@ -75,7 +75,7 @@ impl Peer {
         }
     }
 
-    /// All that a cursor says, fetched in portions; another statement runs between them.
+    /// Fetches a cursor's rows in batches, running another statement between fetches.
     async fn through_cursor(&mut self, query: &str, portion: u32) -> Result<Vec<String>> {
         let id = self.prepare(query).await?;
         let mut execute = BytesMut::new();
@@ -116,7 +116,7 @@ impl Peer {
         Ok(said)
     }
 
-    /// Executes with rows of parameters, as MariaDB's clients send them; what the OK packet says.
+    /// Runs a MariaDB bulk execute with rows of parameters; returns the OK packet's counters.
     async fn bulk(&mut self, sql: &str, types: &[u8], rows: &[u8]) -> Result<(u64, u64)> {
         let id = self.prepare(sql).await?;
         let head = [&[code::STMT_BULK_EXECUTE][..], &id.to_le_bytes(), &[128, 0]].concat();

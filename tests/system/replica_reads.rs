@@ -1,5 +1,5 @@
-//! `shardline_read_from`: replicas answer reads, and no session sees less than it has seen or written, whatever lags
-//! behind or moves meanwhile.
+//! Tests `shardline_read_from`: replicas serve reads, and each session has monotonic reads and sees
+//! its own writes, despite replication lag and data moves.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
@@ -14,13 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Long enough for a machine under load.
+/// Timeout, generous enough for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(90);
 const LIMIT_S: &str = "180";
 const ROWS: u64 = 2_000;
 const TABLE: &str = "CREATE TABLE d.t (id INT PRIMARY KEY, v INT NOT NULL) SHARD BY HASH (id)";
 
-/// The numbers that servers have.
+/// Returns the server ids of the named servers.
 async fn numbers(cluster: &UpCluster, names: &[&str]) -> Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
     for name in names {
@@ -30,7 +30,7 @@ async fn numbers(cluster: &UpCluster, names: &[&str]) -> Result<BTreeSet<String>
     Ok(all)
 }
 
-/// A cluster of two shards with a replica each, and a session that reads from these.
+/// Starts two shards with one replica each, and a session that reads from the replicas.
 async fn start() -> Result<(UpCluster, Conn)> {
     let cluster = UpCluster::start(&["--shards", "2", "--replicas", "1"], None).await?;
     let mut client = cluster.connect().await?;
@@ -39,7 +39,7 @@ async fn start() -> Result<(UpCluster, Conn)> {
     Ok((cluster, client))
 }
 
-/// Writes rows and reads them, until replicas have answered so often.
+/// Writes rows and reads them back until replicas have served `wanted` reads.
 async fn write_and_read(
     client: &mut Conn,
     replicas: &BTreeSet<String>,
@@ -118,7 +118,7 @@ async fn replicas_show_what_a_session_has_written() -> Result<()> {
     Ok(())
 }
 
-/// Moves a quarter of a table to the other shard, back, and there again, each for good.
+/// Moves 25% of a table to the other shard, back, and over again, finishing each job.
 async fn there_and_back(cluster: &UpCluster) -> Result<()> {
     for to in ["s2", "s1", "s2"] {
         let start = ["rebalance", "start", "--table", "d.t", "--slots", "0-4095", "--to", to];
@@ -169,7 +169,7 @@ async fn rows_that_change_their_shard_are_there_once() -> Result<()> {
     moved
 }
 
-/// Whether one of these answers a read.
+/// Whether one of `servers` serves a read.
 async fn is_near(client: &mut Conn, servers: &BTreeSet<String>) -> Result<bool> {
     let read = "SELECT @@server_id FROM d.t WHERE id = 2";
     Ok(servers.contains(&sql::value(client, read).await?))

@@ -1,10 +1,10 @@
-//! Accounts and what they may do: one server with the same accounts allows and refuses the same.
+//! Tests that privileges allow and deny the same statements as on a single server.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Server, sql};
 
-/// What both have. A server takes the clause for a comment.
+/// The schema of both sides. A plain server treats the sharding clause as a comment.
 const SCHEMA: [&str; 16] = [
     "CREATE DATABASE bank",
     "CREATE DATABASE other",
@@ -24,7 +24,7 @@ const SCHEMA: [&str; 16] = [
     "CREATE FUNCTION own.g() RETURNS INT DETERMINISTIC RETURN 8",
 ];
 
-/// What `app` tries, in this order.
+/// The statements that `app` attempts, in order.
 const TRIED: [&str; 78] = [
     "SELECT * FROM bank.account",
     "SELECT COUNT(*) FROM bank.account WHERE id = 1",
@@ -112,7 +112,7 @@ fn app(port: u16, user: &str, password: &str) -> OptsBuilder {
     options.prefer_socket(false).user(user).pass(password)
 }
 
-/// The number of the error, 0 for success.
+/// Returns the error number, or 0 on success.
 async fn outcome(client: &mut Conn, statement: &str) -> Result<u16> {
     match client.query_drop(statement).await {
         Ok(()) => Ok(0),
@@ -226,7 +226,7 @@ async fn rights_follow_at_once_and_nothing_gets_round_them() -> Result<()> {
     Ok(())
 }
 
-/// What root and ann say, one after the other, on a server and on a cluster.
+/// Statements that `root` and `ann` run in order, on a server and on a cluster.
 const WITH_ROLES: [(&str, &str); 36] = [
     ("root", "CREATE ROLE reading"),
     ("root", "CREATE ROLE reading"),
@@ -266,7 +266,7 @@ const WITH_ROLES: [(&str, &str); 36] = [
     ("root", "DROP ROLE IF EXISTS writing"),
 ];
 
-/// The rows, or the number of the error.
+/// Returns the rows, or the error number.
 async fn said(client: &mut Conn, statement: &str) -> Result<Vec<Vec<String>>> {
     match sql::rows(client, statement).await {
         Ok(rows) => Ok(rows),

@@ -1,5 +1,5 @@
-//! Sizes that users bring. The gate runs a hundredth of each; `SHARDLINE_SCALE_PERCENT=100` runs
-//! the whole, and each test prints its time and the proxy's peak memory.
+//! Tests realistic large workloads. A normal run uses 1% of each size, and
+//! `SHARDLINE_SCALE_PERCENT=100` all of it. Each test prints its time and the proxy's peak memory.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};

@@ -1,4 +1,4 @@
-//! What statements on several shards ask of pools and servers.
+//! Tests how cross-shard statements use connection pools and server-side prepared statements.
 
 use crate::compute::{client, start};
 use anyhow::{Result, ensure};

@@ -1,4 +1,4 @@
-//! The harness' servers do what tests rely on.
+//! Tests that the harness's servers have the properties that other tests rely on.
 
 use anyhow::Result;
 use shardline_tests::{Server, sql};

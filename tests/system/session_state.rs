@@ -1,5 +1,5 @@
-//! Sessions keep their own state: many of them take turns on few connections to the shards, which break again and again,
-//! and each sees what it would see on a server with a connection of its own.
+//! Tests session state isolation: many sessions share a few backend connections that are killed
+//! repeatedly, and each must behave as on a dedicated connection.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, SslOpts, prelude::Queryable};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 const SESSIONS: usize = 12;
 const STEPS: usize = 1_500;
-/// Steps from one loss of all connections to the next.
+/// Number of steps between kills of all backend connections.
 const LOSS_EVERY: usize = 100;
 
 const SCHEMA: [&str; 5] = [
@@ -23,7 +23,7 @@ const SCHEMA: [&str; 5] = [
     "INSERT INTO b.t VALUES (1, 'one')",
 ];
 
-/// What session number `own` asks next.
+/// Generates the next statement of session `own`.
 fn statement(random: &mut Random, own: usize) -> String {
     let key = own * 1_000 + random.below(20);
     let number = random.between(0, 9);
@@ -70,7 +70,7 @@ fn statement(random: &mut Random, own: usize) -> String {
     }
 }
 
-/// The rows, or the number of the error.
+/// Returns the rows, or the error number.
 async fn said(client: &mut Conn, statement: &str) -> Result<String> {
     match sql::rows(client, statement).await {
         Ok(rows) => Ok(format!("{rows:?}")),
@@ -81,7 +81,7 @@ async fn said(client: &mut Conn, statement: &str) -> Result<String> {
     }
 }
 
-/// Breaks all connections that the proxies have to the shards and that do nothing now.
+/// Kills all idle connections from the proxies to the shards.
 async fn lose_all(cluster: &Cluster) -> Result<()> {
     for shard in &cluster.shards {
         let mut direct = shard.connect().await?;
@@ -137,7 +137,7 @@ async fn each_session_sees_its_own_state() -> Result<()> {
     Ok(())
 }
 
-/// What one client does in a round; none of it stays.
+/// Runs one round of client work that leaves no lasting change.
 async fn round(client: &mut Conn, random: &mut Random, own: usize) -> Result<()> {
     let key = own * 1_000 + random.below(100);
     match random.below(8) {
@@ -180,7 +180,7 @@ async fn round(client: &mut Conn, random: &mut Random, own: usize) -> Result<()>
     Ok(())
 }
 
-/// Connects, asks for a while, and leaves, politely or not, again and again.
+/// Repeatedly connects, runs statements, and disconnects cleanly or abruptly.
 async fn client(options: mysql_async::Opts, own: usize, until: Instant) -> Result<u64> {
     let (mut random, mut statements) = (Random::part(11, own as u64), 0);
     while Instant::now() < until {
@@ -196,7 +196,7 @@ async fn client(options: mysql_async::Opts, own: usize, until: Instant) -> Resul
     Ok(statements)
 }
 
-/// `SHARDLINE_SOAK_S` says how long; some seconds without it.
+/// `SHARDLINE_SOAK_S` sets the duration in seconds; the default is a few seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_leaks_while_many_clients_come_and_go() -> Result<()> {
     let seconds = random::number("SHARDLINE_SOAK_S", 12);

@@ -1,4 +1,4 @@
-//! Sessions of all proxies are seen and killed from each.
+//! Tests that any proxy can list and kill the sessions of all proxies.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;

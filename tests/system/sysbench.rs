@@ -1,6 +1,6 @@
-//! Debian's sysbench, unmodified, through the proxy on three shards: 64 threads, prepared
-//! statements on and off, no error but those that it repeats a transaction for, as on one server
-//! (1213 of a deadlock is one).
+//! Runs Debian's unmodified sysbench through the proxy on three shards, with 64 threads and
+//! prepared statements on and off. The only errors allowed are those that sysbench retries, as on a
+//! single server, such as deadlocks (1213).
 
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql};
@@ -10,7 +10,7 @@ const YAML: &str = "apiVersion: shardline/v1\nshards: 3\nlocal: {buffer_pool_mib
                     databases:\n  sbtest:\n    tables:\n      'sbtest*': {shard_by: hash(id)}\n";
 const TABLES: &str = "--tables=4";
 const SIZE: u64 = 5_000;
-/// How long one workload runs.
+/// Duration of each workload, in seconds.
 const SECONDS: &str = "4";
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -32,7 +32,7 @@ async fn sysbench(port: u16, workload: &str, more: &[&str], command: &str) -> Re
     Ok(text)
 }
 
-/// The number after a label of sysbench's report.
+/// Parses the number after a label in sysbench's report.
 fn reported(text: &str, label: &str) -> u64 {
     text.lines()
         .find_map(|line| line.trim().strip_prefix(label))

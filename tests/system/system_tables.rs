@@ -1,4 +1,4 @@
-//! `information_schema` and DESCRIBE say of a cluster what they say of one server with the same tables.
+//! Tests that `information_schema` and DESCRIBE match a single server with the same tables.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -45,7 +45,7 @@ const QUERIES: [&str; 21] = [
     "SHOW TABLES",
 ];
 
-/// The names of the columns, then the rows.
+/// Returns the column names, followed by the rows.
 async fn answer(client: &mut Conn, query: &str) -> Result<Vec<Vec<String>>> {
     let answer = client.query_iter(query).await?;
     let names = answer.columns_ref().iter().map(|column| column.name_str().into_owned()).collect();

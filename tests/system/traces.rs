@@ -1,4 +1,4 @@
-//! Statements that are part of a trace reach a collector.
+//! Tests that the spans of traced statements reach a collector.
 
 use crate::alarms::receiver;
 use anyhow::{Context, Result, ensure};

@@ -1,4 +1,4 @@
-//! Triggers run for what clients change, and not for what Shardline does with rows.
+//! Tests that triggers fire for client writes, but not when Shardline itself moves rows.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};

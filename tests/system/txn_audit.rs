@@ -1,5 +1,5 @@
-//! The auditor reads all binlogs beside the transactions: it agrees with every one that the proxies ran,
-//! faults included, and it finds and shows one that was damaged behind their backs.
+//! Tests the auditor, which reads all binlogs concurrently. It must accept every transaction that
+//! the proxies ran, even under faults, and report one that was corrupted directly on a shard.
 
 use crate::accounts;
 use anyhow::{Context, Result, ensure};
@@ -38,7 +38,7 @@ async fn transfer(client: &mut Conn, from: u64, to: u64) -> Result<()> {
     done
 }
 
-/// What the proxies say together: one of them audits, and which is a matter of who came first.
+/// Sums the audit counters of all proxies; whichever came first runs the auditor.
 async fn audited(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
     let mut all = BTreeMap::new();
     for proxy in 0..cluster.proxies.len() {
@@ -52,7 +52,7 @@ async fn audited(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
     Ok(all)
 }
 
-/// Transfers until the auditor has read one from its beginning to its end.
+/// Runs transfers until the auditor has read a complete one.
 async fn auditing(cluster: &Cluster) -> Result<()> {
     wait::until("the auditor reads", SOON, || async {
         let mut client = cluster.connect(0).await?;
@@ -66,7 +66,7 @@ async fn auditing(cluster: &Cluster) -> Result<()> {
     .await
 }
 
-/// Waits until all is judged.
+/// Waits until all transactions have been audited.
 async fn judged(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
     let last = Arc::new(AtomicU64::new(0));
     wait::until("all is judged", SOON, || async {
@@ -82,8 +82,8 @@ async fn judged(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
     .await
 }
 
-/// One client's transfers; how many were acknowledged. It goes on with a new connection when
-/// its own breaks, as long as there are any.
+/// Runs one client's transfers and returns the number acknowledged. The client reconnects after a
+/// lost connection for as long as it can.
 async fn transfers(options: OptsBuilder, seed: u64) -> u64 {
     let (mut acknowledged, mut connection) = (0, None);
     for step in 0..TRANSFERS {
@@ -150,7 +150,7 @@ async fn transfers_with_faults_all_agree() -> Result<()> {
     Ok(())
 }
 
-/// The lines of SHOW TRANSACTIONS that are violations of this transaction.
+/// Returns the rows of SHOW TRANSACTIONS that report violations by this transaction.
 async fn violations(cluster: &Cluster, xid: Xid) -> Result<Vec<Vec<String>>> {
     let mut client = cluster.connect(0).await?;
     let rows = sql::rows(&mut client, "SHOW TRANSACTIONS").await?;

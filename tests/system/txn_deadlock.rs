@@ -1,5 +1,5 @@
-//! Deadlocks over several shards are found within a second and end the youngest transaction; waits that
-//! are none are left alone, and end after the short time that transactions over shards have.
+//! Tests distributed deadlock detection: a deadlock is found within 1 s and aborts the youngest
+//! transaction. Other waits end at the short lock wait timeout of distributed transactions.
 
 use crate::accounts;
 use anyhow::{Context, Result, ensure};
@@ -10,13 +10,13 @@ use shardline_tests::{
 };
 use std::time::{Duration, Instant};
 
-/// What crossing transfers may take to their end.
+/// Time limit for deadlocked transfers to finish.
 const LIMIT: Duration = Duration::from_secs(2);
 const ACCOUNTS: u64 = 60;
 const DEADLOCK: Option<u16> = Some(1213);
 const TIMEOUT: Option<u16> = Some(1205);
 
-/// A cluster with accounts of 100 each, and one account of each shard.
+/// A cluster with accounts of 100 each, and the id of one account on each shard.
 struct Bank {
     cluster: Cluster,
     of_shard: Vec<u32>,
@@ -40,7 +40,7 @@ impl Bank {
         Ok(Bank { cluster, of_shard })
     }
 
-    /// Adds to the account on a shard, counted from 0.
+    /// Builds an UPDATE that adds `amount` to the account on a shard (zero-based).
     fn add(&self, shard: usize, amount: i32) -> String {
         format!("UPDATE bank.account SET v = v + {amount} WHERE id = {}", self.of_shard[shard])
     }
@@ -56,8 +56,8 @@ impl Bank {
         Ok(run::value(&mut client, &sql).await?.parse()?)
     }
 
-    /// Transfers, each from its first to its second shard, that wait for each other in a ring. Which of
-    /// them ended with 1213, and how long it took all to end.
+    /// Runs transfers, each from its first shard to its second, that wait in a cycle. Returns those
+    /// that failed with error 1213, and the time until all had finished.
     async fn ring(&self, clients: Vec<(Conn, usize, usize)>) -> Result<(Vec<usize>, Duration)> {
         let mut ready = Vec::new();
         for (mut client, from, to) in clients {
@@ -96,7 +96,7 @@ impl Bank {
     }
 }
 
-/// Two transfers cross each other, so many times.
+/// Deadlocks two opposing transfers, `rounds` times.
 async fn crossing(bank: &Bank, proxies: [usize; 2], rounds: usize) -> Result<()> {
     let total = bank.total().await?;
     for _ in 0..rounds {
@@ -161,7 +161,7 @@ async fn crossing_transfers_end_on_mysql_too() -> Result<()> {
     crossing(&bank, [0, 1], 2).await
 }
 
-/// Statements of sessions with several shards, and what reads with locks do.
+/// Deadlocks are also detected for locking reads and cross-shard statements.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_for_update_and_whole_statements_are_seen_too() -> Result<()> {
     let bank = Bank::start(2).await?;
@@ -198,7 +198,7 @@ async fn reads_for_update_and_whole_statements_are_seen_too() -> Result<()> {
     Ok(())
 }
 
-/// What the connection of a session says on a shard.
+/// Returns `innodb_lock_wait_timeout` of the session's connection to a shard.
 async fn lock_wait(bank: &Bank, client: &mut Conn, shard: usize) -> Result<String> {
     let sql = format!(
         "SELECT @@innodb_lock_wait_timeout FROM bank.account WHERE id = {}",
@@ -307,7 +307,7 @@ async fn open_transactions_over_shards_are_shown() -> Result<()> {
     Ok(())
 }
 
-/// Statements that are transactions of their own wait for each other as on one server, whatever they lock.
+/// Autocommit statements wait for each other as on a single server, whatever they lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_on_all_rows_wait_for_each_other() -> Result<()> {
     const CLIENTS: usize = 4;

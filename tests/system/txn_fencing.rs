@@ -1,4 +1,5 @@
-//! Proxies that die are cut off from every shard, and guards rise as fast as live ones answer.
+//! Tests that crashed proxies are fenced on every shard, and guards rise once live ones
+//! acknowledge.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
@@ -16,11 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The time of a lease, and the margin that the metadata service adds.
+/// The lease duration plus the metadata service's margin.
 const LEASE: Duration = Duration::from_millis(6_600);
-/// What fencing may take beyond it.
+/// Time allowed for fencing after the lease has expired.
 const FENCING: Duration = Duration::from_secs(5);
-/// An account that is locked.
+/// The error number for a locked account.
 const LOCKED: Option<u16> = Some(4151);
 
 async fn meta(cluster: &Cluster, shutdown: &Shutdown) -> Result<Arc<MetaClient>> {
@@ -28,7 +29,7 @@ async fn meta(cluster: &Cluster, shutdown: &Shutdown) -> Result<Arc<MetaClient>>
     Ok(MetaClient::connect(ClientConfig::new(endpoints.split(',')), shutdown).await?)
 }
 
-/// The incarnation of a proxy, by where it listens.
+/// Finds a proxy's incarnation by its listen address.
 fn incarnation_of(status: &ClusterStatus, address: &str) -> Option<Incarnation> {
     let lease = status.leases.iter().find(|lease| lease.registration.address == address);
     lease.map(|lease| lease.incarnation)
@@ -39,7 +40,7 @@ fn state_of(status: &ClusterStatus, incarnation: Incarnation) -> Option<Incarnat
     found.map(|one| one.state)
 }
 
-/// What a proxy does before it writes: tables, an account, a registration.
+/// Creates the tables, account and registration, as a proxy does before it writes.
 async fn set_up(server: &Server, incarnation: Incarnation) -> Result<OptsBuilder> {
     let mut root = server.connect().await?;
     for statement in sql::SETUP.iter().copied().flatten() {
@@ -60,7 +61,7 @@ async fn set_up(server: &Server, incarnation: Incarnation) -> Result<OptsBuilder
     Ok(OptsBuilder::default().socket(Some(socket)).user(Some(name)).pass(Some("p")))
 }
 
-/// It is dead on a shard, and nothing of it is connected there.
+/// Checks that an incarnation is fenced on a shard and has no connections to it.
 async fn is_cut_off(server: &Server, incarnation: Incarnation) -> Result<()> {
     let mut root = server.connect().await?;
     let dead = format!("SELECT dead FROM _shardline.incarnation WHERE id = {}", incarnation.0);
@@ -139,13 +140,13 @@ async fn an_orderly_stop_is_fenced_without_a_wait() -> Result<()> {
     is_cut_off(&cluster.shards[0], ended).await
 }
 
-/// Moves the guard of `d` on; the epoch.
+/// Sets the guard of database `d` and returns the new epoch.
 async fn move_guard(meta: &MetaClient, to: GuardState) -> Result<Epoch> {
     let from: Option<Guard> = meta.catalog().guards.get("d").copied();
     Ok(meta.propose(Change::SetGuard { database: "d".to_owned(), from, to }).await?.epoch)
 }
 
-/// How long until every proxy has acknowledged the epoch.
+/// Returns how long it takes every proxy to acknowledge the epoch.
 async fn acknowledged(meta: &MetaClient, epoch: Epoch, limit: Duration) -> Result<Duration> {
     let begun = Instant::now();
     wait::until("every proxy acknowledges", limit, || async {

@@ -1,5 +1,5 @@
-//! `shardline_read_consistency`: what each level guarantees while transactions over several shards
-//! are under way, are held up or are aborted, and what each level leaves over.
+//! Tests `shardline_read_consistency`: each level's guarantees and remaining anomalies while
+//! distributed transactions are running, delayed or aborted.
 
 mod parents;
 mod strict;
@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 const SOON: Duration = Duration::from_secs(10);
-/// Keys of the bank, and what each begins with.
+/// Number of keys in the bank, and the initial value of each.
 const KEYS: i64 = 40;
 const BEGIN_WITH: i64 = 100;
 const TOTAL: i64 = KEYS * BEGIN_WITH;
-/// How long a load runs.
+/// Duration of a load phase.
 const LOAD: Duration = Duration::from_secs(4);
 
-/// Two shards and two proxies: the first for readers, the second for writers, with faults.
+/// Two shards and two proxies: the first for readers, the second for writers with faults.
 struct Bank {
     cluster: Cluster,
     /// Keys of the first shard and of the second.
@@ -63,7 +63,7 @@ impl Bank {
         Ok(bank)
     }
 
-    /// Gives a proxy other faults.
+    /// Replaces a proxy's injected faults.
     async fn set_faults(&mut self, proxy: usize, faults: &str) -> Result<()> {
         let node = &mut self.cluster.proxies[proxy];
         node.process.terminate(Duration::from_secs(20)).await?;
@@ -77,8 +77,8 @@ impl Bank {
         Ok(client)
     }
 
-    /// A transfer in the background from the first shard, which decides, to the second; its
-    /// error's number.
+    /// Starts a background transfer from the first shard (the anchor) to the second. The task
+    /// returns its error number, if any.
     async fn transfer(&self, from: i64, to: i64) -> Result<JoinHandle<Option<u16>>> {
         let mut client = self.cluster.connect(1).await?;
         Ok(tokio::spawn(async move { transfer(&mut client, from, to).await }))
@@ -95,7 +95,7 @@ impl Bank {
         Ok(())
     }
 
-    /// Waits until all is forgotten.
+    /// Waits until all transaction records have been cleaned up.
     async fn is_quiet(&self) -> Result<()> {
         wait::until("nothing is left on the shards", SOON, || async {
             for server in &self.cluster.shards {
@@ -110,7 +110,7 @@ impl Bank {
     }
 }
 
-/// One unit from a key to another; the number of the error that it ended with.
+/// Transfers 1 between two keys. Returns the error number, if any.
 async fn transfer(client: &mut Conn, from: i64, to: i64) -> Option<u16> {
     let statements = [
         "BEGIN".to_owned(),
@@ -220,7 +220,7 @@ async fn levels_of_sessions_without_autocommit() -> Result<()> {
     Ok(())
 }
 
-/// A transfer is held between its branch's commit and its decision.
+/// Tests reads while a transfer is paused between its branch's commit and its decision.
 async fn held_transfer(programs: &Programs) -> Result<()> {
     let mut bank = Bank::start(programs).await?;
     bank.set_faults(1, "commit.before_decide=pause:1000").await?;
@@ -277,7 +277,7 @@ async fn a_held_transfer_is_waited_for_on_mysql() -> Result<()> {
     held_transfer(&mysql_programs()?).await
 }
 
-/// A transfer's branch has committed, and then it is aborted.
+/// Tests reads when a transfer is aborted after its branch has committed.
 async fn aborted_transfer(programs: &Programs) -> Result<()> {
     let mut bank = Bank::start(programs).await?;
     let faults =
@@ -323,7 +323,7 @@ async fn aborted_transfer(programs: &Programs) -> Result<()> {
     Ok(())
 }
 
-/// A transaction has locked a row that is then undone: it is over, even where it has only read.
+/// A transaction that locked a row that is then compensated fails, even if it only read.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_has_locked_what_never_was_does_not_commit() -> Result<()> {
     let mut bank = Bank::start(&programs()?).await?;
@@ -359,7 +359,7 @@ async fn what_is_aborted_is_never_read_on_mysql() -> Result<()> {
     aborted_transfer(&mysql_programs()?).await
 }
 
-/// Transfers between the shards, both ways and over both proxies, until it is stopped.
+/// Runs cross-shard transfers in both directions through both proxies until stopped.
 async fn load(bank: &Bank, stop: &Shutdown) -> Result<Vec<JoinHandle<u64>>> {
     let mut clients = Vec::new();
     for number in 0..4 {
@@ -435,7 +435,7 @@ async fn totals_under_load(programs: &Programs) -> Result<()> {
     Ok(())
 }
 
-/// The total by keyed reads in one transaction.
+/// Computes the total with point reads in one transaction.
 async fn by_key(client: &mut Conn) -> Result<i64> {
     client.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY").await?;
     let mut sum = 0;
@@ -456,8 +456,8 @@ async fn atomic_totals_are_constant_under_load_on_mysql() -> Result<()> {
     totals_under_load(&mysql_programs()?).await
 }
 
-/// Left over at `atomic`: of two transactions on one shard each, the later one without the
-/// earlier, when it commits between two snapshots.
+/// An anomaly allowed at `atomic`: a read may see the later of two single-shard transactions
+/// without the earlier, if both commit between its two snapshots.
 #[tokio::test(flavor = "multi_thread")]
 async fn atomic_reads_may_see_single_shard_writes_out_of_order() -> Result<()> {
     let mut bank = Bank::start(&programs()?).await?;

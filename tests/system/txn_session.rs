@@ -1,5 +1,5 @@
-//! Transactions over several shards as a client sees them: COMMIT, savepoints, statements that
-//! write everywhere, what ends a transaction implicitly, and what is refused.
+//! Tests distributed transactions from the client's view: COMMIT, savepoints, cross-shard
+//! statements, implicit commits, and rejected statements.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// Keys that the three shards share out, by trial.
+/// A three-shard cluster and a key on each shard, found by probing.
 struct Bank {
     cluster: Cluster,
     /// One key of each shard.
@@ -53,7 +53,7 @@ impl Bank {
         self.cluster.connect(0).await
     }
 
-    /// The server that has a key.
+    /// Connects to the server that owns a key.
     async fn server_of(&self, key: i64) -> Result<Conn> {
         for server in &self.cluster.shards {
             let mut direct = server.connect().await?;
@@ -83,7 +83,7 @@ impl Bank {
         Ok(client.query_drop(sql).await?)
     }
 
-    /// What transactions leave behind on the shards is forgotten before long.
+    /// Waits until the shards have cleaned up all transaction records.
     async fn is_clean(&self) -> Result<()> {
         wait::until("nothing is left on the shards", SOON, || async {
             for server in &self.cluster.shards {
@@ -100,7 +100,7 @@ impl Bank {
     }
 }
 
-/// The shard of a key, in the words of EXPLAIN SHARDING, which name the key too.
+/// Returns the shard that owns a key, according to EXPLAIN SHARDING.
 async fn explain(client: &mut Conn, key: i64) -> Result<String> {
     let statement = format!("EXPLAIN SHARDING SELECT v FROM d.t WHERE id = {key}");
     let plan = sql::rows(client, &statement).await?.concat().join("\n");
@@ -369,8 +369,8 @@ async fn rows_of_an_undecided_transaction_are_left_alone() -> Result<()> {
     bank.is_clean().await
 }
 
-/// A checked write travels with statements of the proxy's own, and a client's text beside them
-/// is still one statement, whatever is in it.
+/// A checked write is batched with the proxy's own statements; the client's SQL must remain a
+/// single statement, whatever it contains.
 #[tokio::test(flavor = "multi_thread")]
 async fn semicolons_in_checked_writes_are_text() -> Result<()> {
     let bank = Bank::start().await?;
@@ -388,8 +388,8 @@ async fn semicolons_in_checked_writes_are_text() -> Result<()> {
     bank.is_clean().await
 }
 
-/// A transaction that locked rows which it does not name waits for those whose locks are there when it
-/// commits, and not for who comes later: there is always somebody on a busy shard.
+/// A transaction that locked rows without naming their keys waits at commit only for existing lock
+/// holders. It ignores later ones, which a busy shard always has.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_later_is_not_waited_for() -> Result<()> {
     let bank = Bank::start().await?;
@@ -459,7 +459,7 @@ async fn a_lost_transaction_is_told_whatever_else_fails() -> Result<()> {
     Ok(())
 }
 
-/// Deletes rows that proxies may be looking at.
+/// Deletes rows that proxies may be reading, and retries on deadlock.
 async fn gone(direct: &mut Conn, statements: &[String; 2]) -> Result<()> {
     for _ in 0..10 {
         match sql::run(direct, statements).await {
@@ -470,7 +470,7 @@ async fn gone(direct: &mut Conn, statements: &[String; 2]) -> Result<()> {
     sql::run(direct, statements).await
 }
 
-/// The lock of a key of `d.t`.
+/// Returns the lock for a key of `d.t`, in hex.
 async fn lock_of(bank: &Bank, key: i64) -> Result<String> {
     let catalog = bank.cluster.catalog().await?;
     let group = catalog.databases["d"].tables["t"].sharding().context("it is sharded")?.group;

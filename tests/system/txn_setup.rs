@@ -1,5 +1,5 @@
-//! What is on a shard before an incarnation writes there, on real servers: tables, account,
-//! registration, and what a server must be set to.
+//! Tests the setup of a real shard before an incarnation writes to it: tables, account,
+//! registration and required server settings.
 
 use crate::backend_pool::PLAIN;
 use anyhow::{Context, Result, ensure};
@@ -21,17 +21,17 @@ use shardline_txn_driver::{
 use std::{sync::Arc, time::Duration};
 
 const SHARD: ShardId = ShardId(1);
-/// Longer than a failure is remembered.
+/// A timeout longer than a setup failure is cached.
 const SOON: Duration = Duration::from_secs(20);
 
-/// A proxy's pools, and what sets its shard up.
+/// A proxy's pools and its shard setup task.
 struct Proxy {
     pools: Arc<PoolSet>,
     setup: Arc<Setup>,
 }
 
 impl Proxy {
-    /// With the tests' account.
+    /// Creates a proxy that uses the test account.
     fn new(server: &Server, by_socket: bool) -> Self {
         let account = server::account();
         Self::with(server, by_socket, &account.user, &account.password)
@@ -73,7 +73,7 @@ async fn user(connection: &mut PooledConnection) -> Result<String> {
     one(connection, "SELECT SUBSTRING_INDEX(USER(), '@', 1)").await
 }
 
-/// The grants of an account, with its name cut off.
+/// Returns an account's grants without the account name.
 async fn grants(direct: &mut Conn, account: &str) -> Result<Vec<String>> {
     let rows = sql::rows(direct, &format!("SHOW GRANTS FOR {account}")).await?;
     let name = account.replace('\'', "`");
@@ -271,7 +271,7 @@ async fn privileges_are_those_of_the_configured_account() -> Result<()> {
     Ok(())
 }
 
-/// How many accounts an incarnation has.
+/// Counts an incarnation's accounts.
 async fn accounts(direct: &mut Conn, number: u64) -> Result<String> {
     let name = account_name(Incarnation(number));
     sql::value(direct, &format!("SELECT COUNT(*) FROM mysql.user WHERE user = '{name}'")).await

@@ -1,5 +1,5 @@
-//! The packets of distributed transactions on a real server: what decides, what stops, what
-//! is left.
+//! Tests the commit protocol's SQL on a real server: which packet decides, which fails, and what
+//! state remains.
 
 use anyhow::Result;
 use mysql_async::{Conn, prelude::Queryable};
@@ -36,7 +36,7 @@ fn locks(text: &str) -> LockSet {
     locks
 }
 
-/// Sends a packet; the number of the error that stopped it.
+/// Sends a packet and returns the number of the error that stopped it, if any.
 async fn send(connection: &mut Conn, packet: &Packet) -> Option<u16> {
     send_text(connection, packet.sql()).await
 }
@@ -48,7 +48,7 @@ async fn send_text(connection: &mut Conn, text: &str) -> Option<u16> {
     }
 }
 
-/// The ways in which locks are looked for on a server; a connection is made ready for all of them.
+/// Returns the server's methods of reading locks, and prepares the connection for all.
 async fn lock_reads(connection: &mut Conn) -> Result<Vec<LockReads>> {
     let version = run::value(connection, "SELECT VERSION()").await?;
     Ok(match LockReads::on(&version) {
@@ -60,7 +60,7 @@ async fn lock_reads(connection: &mut Conn) -> Result<Vec<LockReads>> {
     })
 }
 
-/// A server with the tables, a row, and an incarnation that lives.
+/// Starts a server with the tables, one row and a live incarnation.
 async fn server() -> Result<(Server, Conn)> {
     prepared(Server::start().await?).await
 }
@@ -258,8 +258,8 @@ async fn a_branch_is_found_by_its_age_and_settled_with_its_locks() -> Result<()>
     Ok(())
 }
 
-/// What a check in a transaction's own packet rests on: statements that lock all they read open no
-/// snapshot, so the check sees what was committed after them. A plain read opens one.
+/// An in-packet lock check relies on this: statements that lock all rows they read open no
+/// snapshot, so the check sees later commits. A plain read does open one.
 async fn locking_statements_open_no_snapshot(server: Server) -> Result<()> {
     let (server, mut writer) = prepared(server).await?;
     let mut other = control(&server).await?;

@@ -1,4 +1,4 @@
-//! `shardline up` and its verbs, as a person uses them.
+//! Tests `shardline up` and its related commands as a user runs them.
 
 use anyhow::{Context, Result, ensure};
 use shardline_local::leftover;

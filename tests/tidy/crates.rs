@@ -1,4 +1,4 @@
-//! The crate graph of `ARCHITECTURE.md`, against `cargo metadata`.
+//! Checks the crate graph in `ARCHITECTURE.md` against `cargo metadata`.
 
 use crate::root;
 use serde_json::Value;
@@ -41,7 +41,7 @@ const BASE: &str = "base model meta-client";
 const SERVICES: &str =
     "wire binlog router mysql proxy rebalancer admin local config backup failover monitor";
 
-/// Third-party crates that keep to their room.
+/// Third-party crates that only the listed crates may use.
 const ROOMS: [(&str, &[&str]); 8] = [
     ("openraft", &["meta"]),
     ("redb", &["meta"]),
@@ -53,8 +53,8 @@ const ROOMS: [(&str, &[&str]); 8] = [
     ("clap", &["console", "benchmarks"]),
 ];
 
-/// Direct dependencies of each of our crates that a shipped build has; dev-dependencies
-/// of third parties count for the rooms, of our own crates they do not.
+/// Returns each crate's direct dependencies, flagging dev-dependencies. Those count for `ROOMS` but
+/// not for `ALLOWED`.
 fn dependencies() -> BTreeMap<String, Vec<(String, bool)>> {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--format-version=1", "--no-deps", "--offline"])

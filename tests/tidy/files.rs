@@ -1,11 +1,10 @@
-//! What every source file has: a header that says what it is, and a bounded length.
+//! Checks that every source file has a header comment and a bounded length.
 
 use crate::{files_with, shown};
 use std::fs;
 
-/// The longest that a file may be, in lines.
 const LINES_MAX: usize = 600;
-/// Names that say nothing.
+/// File names that are too generic to be allowed.
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 
 #[test]

@@ -1,4 +1,4 @@
-//! Links of the documents: files that they name exist, headings that they point to, too.
+//! Checks that links in the documentation point to existing files and headings.
 
 use crate::{files_with, root, shown};
 use std::{
@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Links of a document: `[text](target)` outside of code, with their lines.
+/// Returns a document's `[text](target)` links outside code, with their line numbers.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     let mut in_code = false;
@@ -30,7 +30,7 @@ fn links(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-/// The anchor of a heading, as Git hosts make it.
+/// Returns a heading's anchor, as Git hosts generate it.
 fn anchor(heading: &str) -> String {
     heading
         .trim()

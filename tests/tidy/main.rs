@@ -1,4 +1,4 @@
-//! Checks on the tree itself: who imports whom, links, headers and lengths of files.
+//! Repository checks: crate dependencies, documentation links, file headers and file lengths.
 
 mod crates;
 mod files;
@@ -7,12 +7,11 @@ mod links;
 
 use std::path::{Path, PathBuf};
 
-/// The root of the checkout.
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/tidy is in the checkout")
 }
 
-/// All files of the checkout with an extension, but for what is built or installed.
+/// Lists the checkout's files with an extension, except build output and installed packages.
 fn files_with(extension: &str) -> Vec<PathBuf> {
     const SKIPPED: [&str; 5] = ["target", "node_modules", ".git", ".venv", ".shardline"];
     let (mut found, mut folders) = (Vec::new(), vec![root().to_owned()]);
@@ -32,7 +31,7 @@ fn files_with(extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// A path as it is written from the root.
+/// Formats a path relative to the root of the checkout.
 fn shown(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }

@@ -1,5 +1,5 @@
-//! The cases that have a budget. Each is run some number of times in a process of its
-//! own, so that the difference between two numbers of times is the case alone.
+//! The cases that have an instruction budget. Each runs in its own process, so the difference
+//! between two iteration counts measures only the case.
 
 use super::{
     routing::{INSERT, POINT, Session, TABLES, for_all_tables},
@@ -13,14 +13,14 @@ use shardline_model::{
 use shardline_router::{digest::Digest, lexer::SqlMode};
 use std::hint::black_box;
 
-/// A case and how many of its rounds make a measurement.
+/// A benchmark case and its iteration count.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// Its name in the record.
+    /// Key in the budget file.
     pub name: &'static str,
-    /// What is counted.
+    /// Description of the measured work.
     pub about: &'static str,
-    /// Rounds of the shorter of two runs; the longer has twice as many.
+    /// Iterations of the shorter of two runs; the longer has twice as many.
     pub rounds: usize,
 }
 
@@ -28,25 +28,25 @@ const fn case(name: &'static str, rounds: usize, about: &'static str) -> Case {
     Case { name, about, rounds }
 }
 
-/// All of them.
+/// All cases that have a budget.
 pub const CASES: &[Case] = &[
     case("digest_point_select", 2_000, "digest scan of the sysbench point select"),
-    case("hit_point_select", 2_000, "digest, plan-cache hit and bind of the same"),
-    case("hit_point_select_prepared", 2_000, "the same with its id as a parameter"),
-    case("hit_insert", 1_000, "the same of a sysbench insert"),
+    case("hit_point_select", 2_000, "digest, plan-cache hit and bind of the point select"),
+    case("hit_point_select_prepared", 2_000, "point select hit, prepared"),
+    case("hit_insert", 1_000, "digest, plan-cache hit and bind of a sysbench insert"),
     case("miss_point_select", 500, "digest, parse, plan and insert into the cache"),
-    case("relay_1_row", 2_000, "the relay's walk over a result of one row"),
-    case("relay_100_rows", 500, "the relay's walk over a result of 100 rows"),
-    case("slot_of_integer", 4_000, "the hash slot of an integer key"),
-    case("slot_of_string", 4_000, "the hash slot of a text key of 16 bytes"),
-    case("merge_ordered", 10, "an ordered merge of three shards' 100 rows each"),
-    case("merge_groups", 10, "GROUP BY over three shards' 100 groups each"),
+    case("relay_1_row", 2_000, "relay packet scan of a 1-row result"),
+    case("relay_100_rows", 500, "relay packet scan of a 100-row result"),
+    case("slot_of_integer", 4_000, "hash slot of an integer key"),
+    case("slot_of_string", 4_000, "hash slot of a 16-byte string key"),
+    case("merge_ordered", 10, "ordered merge of 3 shards with 100 rows each"),
+    case("merge_groups", 10, "GROUP BY merge of 3 shards with 100 groups each"),
 ];
 
 /// Runs a case `rounds` times.
 ///
 /// # Errors
-/// There is no such case, or what it does fails.
+/// The case is unknown or fails.
 pub fn run(name: &str, rounds: usize) -> anyhow::Result<()> {
     match name {
         "digest_point_select" => {
@@ -81,7 +81,7 @@ pub fn run(name: &str, rounds: usize) -> anyhow::Result<()> {
         }
         "merge_ordered" => merged(rounds, &Shards::ordered(100)?, 300),
         "merge_groups" => merged(rounds, &Shards::grouped(100)?, 100),
-        _ => bail!("there is no case {name}"),
+        _ => bail!("unknown case {name}"),
     }
 }
 
@@ -120,7 +120,7 @@ fn walked(rounds: usize, rows: usize) -> anyhow::Result<()> {
 
 fn merged(rounds: usize, shards: &Shards, rows: usize) -> anyhow::Result<()> {
     repeat(rounds, || {
-        ensure!(black_box(shards).merge()? == rows, "rows were lost");
+        ensure!(black_box(shards).merge()? == rows, "the merge returned the wrong number of rows");
         Ok(())
     })
 }

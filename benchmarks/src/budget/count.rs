@@ -1,15 +1,15 @@
-//! Counting instructions: a case runs N times and 2N times under callgrind, and the
-//! difference over N is what one round executes, without the process' start and the
-//! case's preparations. No kernel support is needed, and other load does not matter.
+//! Counts instructions with callgrind. A case runs N and 2N times; the difference divided by N is
+//! the cost of one iteration, excluding process startup and setup. This needs no kernel support and
+//! is unaffected by other load.
 
 use super::cases::Case;
 use anyhow::{Context, bail};
 use std::{env, process::Command};
 
-/// Instructions of one round.
+/// Returns the instruction count of one iteration.
 ///
 /// # Errors
-/// valgrind is missing or fails, or says something else than a count.
+/// valgrind is missing, fails or prints no count.
 pub(super) fn instructions(case: &Case) -> anyhow::Result<u64> {
     let once = counted(case, case.rounds)?;
     let twice = counted(case, case.rounds * 2)?;
@@ -18,7 +18,7 @@ pub(super) fn instructions(case: &Case) -> anyhow::Result<u64> {
 }
 
 fn counted(case: &Case, rounds: usize) -> anyhow::Result<u64> {
-    let own = env::current_exe().context("finding this program")?;
+    let own = env::current_exe().context("locating the current executable")?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(own)
@@ -29,10 +29,10 @@ fn counted(case: &Case, rounds: usize) -> anyhow::Result<u64> {
     if !output.status.success() {
         bail!("{} under valgrind: {}\n{said}", case.name, output.status);
     }
-    collected(&said).with_context(|| format!("{}: valgrind gave no count:\n{said}", case.name))
+    collected(&said).with_context(|| format!("{}: no count from valgrind:\n{said}", case.name))
 }
 
-/// The number of a line such as `==1234== Collected : 56789`.
+/// Parses the count from a line such as `==1234== Collected : 56789`.
 fn collected(text: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.contains("Collected :"))?;
     line.rsplit(':').next()?.trim().parse().ok()

@@ -1,40 +1,40 @@
-//! The record of budgets, and what a count is beside it.
+//! The budget file, and the comparison of instruction counts with it.
 
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fs, path::Path};
 
-/// How far above its budget a case may be, in percent, under the compiler of the record.
+/// Allowed excess over a budget, in percent, with the compiler that recorded it.
 pub(super) const MARGIN_PERCENT: u64 = 5;
-/// The same under another compiler, which makes other code of the same text.
+/// Allowed excess, in percent, with another compiler, which generates different code.
 pub(super) const OTHER_COMPILER_MARGIN_PERCENT: u64 = 15;
-/// How far below its budget a case must be to say so.
+/// A case is reported as improved when it is this many percent below its budget.
 const BETTER_PERCENT: u64 = 10;
 
-/// Budgets as they were recorded.
+/// The contents of the budget file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     /// `rustc --version` of the recording machine.
     pub(super) compiler: String,
-    /// Instructions of one round by the case's name.
+    /// Instructions per iteration, by case name.
     pub(super) instructions: BTreeMap<String, u64>,
 }
 
-/// What a count is beside its budget.
+/// The result of comparing an instruction count with its budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// There is no budget for it.
+    /// The case has no budget.
     Unknown,
     /// Within the margin.
     Kept,
-    /// So much less that the budget should be recorded anew.
+    /// Far enough below the budget that it should be recorded again.
     Better,
     /// Above the margin.
     Exceeded,
 }
 
 impl Record {
-    /// Reads a record.
+    /// Reads a budget file.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -44,21 +44,21 @@ impl Record {
         serde_json::from_str(&text).with_context(|| format!("reading {}", path.display()))
     }
 
-    /// Writes it.
+    /// Writes the budget file.
     ///
     /// # Errors
     /// The file cannot be written.
     pub(super) fn write(&self, path: &Path) -> anyhow::Result<()> {
-        let text = serde_json::to_string_pretty(self).context("writing the record")? + "\n";
+        let text = serde_json::to_string_pretty(self).context("serializing the budgets")? + "\n";
         fs::write(path, text).with_context(|| format!("writing {}", path.display()))
     }
 
-    /// The margin for counts made with this compiler.
+    /// Returns the margin, in percent, for code built with `compiler`.
     pub(super) fn margin_percent(&self, compiler: &str) -> u64 {
         if compiler == self.compiler { MARGIN_PERCENT } else { OTHER_COMPILER_MARGIN_PERCENT }
     }
 
-    /// What a count is beside the record.
+    /// Compares `count` with the budget of the case `name`.
     pub(super) fn verdict(&self, name: &str, count: u64, margin_percent: u64) -> Verdict {
         let Some(&budget) = self.instructions.get(name) else { return Verdict::Unknown };
         if count.saturating_mul(100) > budget.saturating_mul(100 + margin_percent) {

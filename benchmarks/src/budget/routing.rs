@@ -1,5 +1,5 @@
-//! The statements that a sysbench client sends, and a session that routes them: what the
-//! micro benchmarks, the instruction budgets and the allocation test have in common.
+//! sysbench statements and a session that routes them, shared by the microbenchmarks, the
+//! instruction budgets and the allocation test.
 
 use crate::sysbench_catalog;
 use anyhow::{Context, bail};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The point select of `oltp_point_select`.
 pub const POINT: &str = "SELECT c FROM sbtest1 WHERE id=50123";
-/// The same as a prepared statement.
+/// The point select as a prepared statement.
 pub const POINT_PREPARED: &str = "SELECT c FROM sbtest1 WHERE id=?";
 /// The four range statements of `oltp_read_only` and `oltp_read_write`.
 pub const RANGES: [&str; 4] = [
@@ -26,22 +26,22 @@ pub const RANGES: [&str; 4] = [
 ];
 /// The index update of `oltp_read_write`.
 pub const UPDATE_INDEX: &str = "UPDATE sbtest1 SET k=k+1 WHERE id=50123";
-/// Its other update.
+/// The non-index update of `oltp_read_write`.
 pub const UPDATE: &str = "UPDATE sbtest1 SET c='83868641912-28773972837' WHERE id=50123";
-/// Its delete.
+/// The delete of `oltp_read_write`.
 pub const DELETE: &str = "DELETE FROM sbtest1 WHERE id=50123";
-/// Its insert: one row whose key the client names.
+/// The insert of `oltp_read_write`: one row with an explicit key.
 pub const INSERT: &str = "INSERT INTO sbtest1 (id, k, c, pad) VALUES (50123, 4711, \
     '83868641912-28773972837-60736120486-75162659906', '67847967377-48000963322')";
-/// A join that one shard answers.
+/// A single-shard join.
 pub const JOIN: &str = "SELECT a.id, b.k, COUNT(*) FROM sbtest1 a JOIN sbtest2 b ON a.id = b.id \
     WHERE a.id = 50123 AND b.k > 7 GROUP BY a.id, b.k ORDER BY b.k LIMIT 10";
 
-/// Tables of the catalog.
+/// Number of tables in the catalog.
 pub const TABLES: u32 = 100;
-/// Plans that the router of a miss keeps.
+/// Plan cache capacity of the session that always misses.
 const PLANS_OF_MISSES: usize = 16;
-/// Server versions that misses go through in turn: a plan is good for one of them.
+/// Number of server versions cycled through to force misses; a plan is valid for only one.
 const VERSIONS: u32 = 100_000;
 
 /// One client's routing state over a catalog of three shards.
@@ -51,25 +51,25 @@ pub struct Session {
     router: Router,
     scratch: Scratch,
     values: SessionValues,
-    /// How many server versions to go through, and the place among them.
+    /// Number of server versions to cycle through; `version` is the current index.
     versions: u32,
     version: u32,
 }
 
 impl Session {
-    /// A session whose plans stay in the cache.
+    /// Creates a session whose plans stay in the cache.
     ///
     /// # Errors
-    /// The catalog cannot be made.
+    /// The catalog cannot be built.
     pub fn new() -> anyhow::Result<Self> {
         Self::with(RouterConfig::default(), 1)
     }
 
-    /// A session that never finds a plan: its cache is small, and it names another version
-    /// of the servers each time, on which plans depend.
+    /// Creates a session that always misses the plan cache: the cache is small, and each statement
+    /// uses a different server version, on which plans depend.
     ///
     /// # Errors
-    /// The catalog cannot be made.
+    /// The catalog cannot be built.
     pub fn forgetful() -> anyhow::Result<Self> {
         let plan_bytes_max = PLANS_OF_MISSES << 12;
         Self::with(RouterConfig { plans_max: PLANS_OF_MISSES, plan_bytes_max }, VERSIONS)
@@ -86,10 +86,10 @@ impl Session {
         })
     }
 
-    /// Digest, and the plan cache or the planner.
+    /// Computes the digest and returns a cached or newly planned template.
     ///
     /// # Errors
-    /// The statement is refused.
+    /// The router rejects the statement.
     pub fn prepare(&mut self, sql: &str) -> anyhow::Result<Arc<Template>> {
         self.version = (self.version + 1) % self.versions;
         let plain = SqlMode::default();
@@ -101,10 +101,10 @@ impl Session {
         }
     }
 
-    /// All that is done for one execution before anything is sent: digest, template, plan.
+    /// Does all routing work for one execution: digest, template and plan.
     ///
     /// # Errors
-    /// The statement is refused.
+    /// The router rejects the statement.
     pub fn route(&mut self, sql: &str, params: Option<&[Literal<'_>]>) -> anyhow::Result<Plan> {
         let template = self.prepare(sql)?;
         let input = BindInput {
@@ -118,16 +118,16 @@ impl Session {
         template.bind(&input).with_context(|| format!("binding {sql}"))
     }
 
-    /// The same for a prepared point select.
+    /// Routes the prepared point select with `id` as its parameter.
     ///
     /// # Errors
-    /// The statement is refused.
+    /// The router rejects the statement.
     pub fn route_prepared(&mut self, id: i128) -> anyhow::Result<Plan> {
         self.route(POINT_PREPARED, Some(&[Literal::Integer(id)]))
     }
 }
 
-/// One statement for every table of the catalog, made from one that names `sbtest1`.
+/// Returns a copy of `sql` for each table in the catalog, with `sbtest1` replaced.
 pub fn for_all_tables(sql: &str) -> Vec<String> {
     (1..=TABLES).map(|number| sql.replace("sbtest1", &format!("sbtest{number}"))).collect()
 }

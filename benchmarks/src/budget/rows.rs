@@ -1,5 +1,5 @@
-//! Results as servers send them, and what the proxy does with them: the relay's walk
-//! over the packets of one shard, and the merge of three shards' rows.
+//! Synthetic result sets and the proxy's work on them: the relay's scan of one shard's packets, and
+//! the merge of three shards' rows.
 
 use super::routing::Session;
 use anyhow::{Context, bail, ensure};
@@ -16,9 +16,9 @@ use shardline_wire::{
     value::ColumnType,
 };
 
-/// Shards whose rows are merged.
+/// Number of shards whose rows are merged.
 pub const SHARDS: usize = 3;
-/// The bytes of a row's value, those of sysbench's `c`.
+/// Length of each value in bytes, as in sysbench's column `c`.
 const VALUE_BYTES: usize = 120;
 
 /// A text result of one column with `rows` values of 120 bytes, as packets.
@@ -40,7 +40,7 @@ pub fn result(rows: usize) -> BytesMut {
     out
 }
 
-/// Walks over a whole result as the relay does; whether it found its end.
+/// Scans a result as the relay does. Returns whether its end was found.
 pub fn walk(bytes: &[u8]) -> bool {
     let mut tracker = ResponseTracker::new(
         Request::Query,
@@ -50,7 +50,7 @@ pub fn walk(bytes: &[u8]) -> bool {
     tracker.feed(bytes).is_ok_and(|progress| progress.complete)
 }
 
-/// The results of three shards and how they become one.
+/// The results of three shards and the plan that merges them.
 #[derive(Debug)]
 pub struct Shards {
     plan: Merge,
@@ -63,20 +63,20 @@ fn integer(name: &str) -> ColumnDefinition {
 }
 
 impl Shards {
-    /// Sorted rows `(number, text)`, merged by the number: `rows` of each shard.
+    /// Builds `rows` sorted `(number, text)` rows per shard, to be merged by number.
     ///
     /// # Errors
-    /// The statement is planned in another way.
+    /// The statement does not get the expected scatter plan.
     pub fn ordered(rows: usize) -> anyhow::Result<Self> {
         let columns = vec![integer("k"), ColumnDefinition::text("c", 120)];
         let value = |shard, row| (row * SHARDS + shard, "x".repeat(VALUE_BYTES));
         Self::new("SELECT k, c FROM sbtest1 ORDER BY k", columns, shards(rows, value))
     }
 
-    /// Rows `(key, count)` of as many groups as one shard has rows, with their counts added up.
+    /// Builds `rows` groups of `(key, count)` per shard; the merge sums the counts.
     ///
     /// # Errors
-    /// The statement is planned in another way.
+    /// The statement does not get the expected scatter plan.
     pub fn grouped(rows: usize) -> anyhow::Result<Self> {
         let columns = vec![integer("k"), integer("COUNT(*)")];
         let value = |shard: usize, row| (row, (shard + 1).to_string());
@@ -95,10 +95,10 @@ impl Shards {
         Ok(Self { plan: scatter.merge, columns, rows })
     }
 
-    /// Merges all rows; how many came out.
+    /// Merges all rows and returns the number of output rows.
     ///
     /// # Errors
-    /// The merge refuses a row.
+    /// The merge rejects a row.
     pub fn merge(&self) -> anyhow::Result<usize> {
         let limits = MergeLimits { rows_max: 1 << 20, bytes_max: 1 << 30 };
         let mut merger = Merger::new(&self.plan, RowFormat::Text, SHARDS, limits);
@@ -117,13 +117,13 @@ impl Shards {
                 Step::Need(Wanted::Source(shard)) => shard,
                 Step::Need(Wanted::Any) => {
                     let unread = |shard: &usize| next[*shard] <= self.rows[*shard].len();
-                    (0..SHARDS).find(unread).context("the merge wants more rows than there are")?
+                    (0..SHARDS).find(unread).context("the merge requested too many rows")?
                 }
             };
             match self.rows[shard].get(next[shard]) {
                 Some(row) => merger.push(shard, row.clone())?,
                 None if next[shard] == self.rows[shard].len() => merger.end(shard)?,
-                None => bail!("the merge wants more rows than shard {shard} has"),
+                None => bail!("the merge requested a row after shard {shard} had ended"),
             }
             next[shard] += 1;
         }

@@ -1,4 +1,4 @@
-//! The figures as a page and as JSON, and their limits.
+//! Memory results as Markdown and JSON, and their limits.
 
 use super::slow_reader::Slow;
 use crate::macro_run::machine::Machine;
@@ -6,19 +6,19 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::{fmt::Write as _, fs, path::Path};
 
-/// The most that an idle connection may cost, in bytes.
+/// Maximum memory per idle connection, in bytes.
 const CONNECTION_BYTES_MAX: f64 = 20_000.0;
-/// The most that a slow reader of a large result may cost, in MiB.
+/// Maximum additional memory for a slow reader of a large result, in MiB.
 const SLOW_READER_MIB_MAX: f64 = 64.0;
 
-/// Figures of one target.
+/// Results for one target.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Figures {
     pub(super) target: String,
     pub(super) connections: u32,
-    /// The proxy's memory without the connections, in KiB.
+    /// Proxy memory before the connections are opened, in KiB.
     pub(super) before_kib: u64,
-    /// The proxy's memory with them, in KiB.
+    /// Proxy memory with the connections open, in KiB.
     pub(super) after_kib: u64,
     pub(super) slow: Slow,
 }
@@ -34,7 +34,6 @@ impl Figures {
     }
 }
 
-/// All figures.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) machine: Machine,
@@ -42,13 +41,13 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// The page.
     pub(super) fn markdown(&self) -> String {
         let mut page = format!(
-            "# Memory of the proxy\n\nIdle connections have logged in and read one row. The slow reader takes its result in\n\
-             bursts, ten in a second. On {}.\n\n\
-             | target | idle connections | proxy before | with them | bytes each | slow result | read in \
-             | proxy before | at most | more |\n|---|---|---|---|---|---|---|---|---|---|\n",
+            "# Proxy memory\n\nEach idle connection has logged in and read one row. The slow \
+             reader reads its result in\n10 bursts per second. Machine: {}.\n\n| target | idle \
+             connections | memory before | memory after | bytes/connection | result size | read \
+             time | memory before | peak | increase \
+             |\n|---|---|---|---|---|---|---|---|---|---|\n",
             self.machine.sentence()
         );
         let mib = |kib: u64| kib as f64 / 1_024.0;
@@ -75,8 +74,8 @@ impl Report {
 
     /// Writes `idle.md` and `idle.json`.
     pub(super) fn write(&self, folder: &Path) -> Result<()> {
-        fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-        let json = serde_json::to_string_pretty(self).context("writing the figures as JSON")?;
+        fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+        let json = serde_json::to_string_pretty(self).context("serializing the results")?;
         for (name, text) in [("idle.md", self.markdown()), ("idle.json", json + "\n")] {
             let path = folder.join(name);
             fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
@@ -84,23 +83,23 @@ impl Report {
         Ok(())
     }
 
-    /// Each limit: whether it holds, and a line about it.
+    /// Returns, for each limit, whether it is met and a line of text to print.
     pub(super) fn check(&self) -> Vec<(bool, String)> {
         let line = |target: &str, what: &str, found: f64, limit: f64| {
             let holds = found <= limit;
             let verdict = if holds { "pass" } else { "FAIL" };
-            (holds, format!("{verdict}: {target}: {what} is {found:.0}, at most {limit:.0}"))
+            (holds, format!("{verdict}: {target}: {what} is {found:.0}, limit {limit:.0}"))
         };
         let of_target = |figures: &Figures| {
             let target = &figures.target;
             [
                 line(
                     target,
-                    "bytes of an idle connection",
+                    "memory per idle connection (bytes)",
                     figures.connection_bytes(),
                     CONNECTION_BYTES_MAX,
                 ),
-                line(target, "MiB for a slow reader", figures.slow_mib(), SLOW_READER_MIB_MAX),
+                line(target, "slow reader memory (MiB)", figures.slow_mib(), SLOW_READER_MIB_MAX),
             ]
         };
         self.figures.iter().flat_map(of_target).collect()

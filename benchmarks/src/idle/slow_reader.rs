@@ -1,5 +1,4 @@
-//! One client that reads a large result slowly, and the most memory that the proxy had
-//! meanwhile.
+//! Measures the proxy's peak memory while one client reads a large result slowly.
 
 use super::Args;
 use crate::peers::{processor, target::Target};
@@ -12,32 +11,32 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Queries before the proxy's memory is first read.
+/// Queries run before the proxy's memory is first sampled.
 const WARM_UP_QUERIES: u32 = 100;
-/// Bytes of column `c`.
+/// Length of column `c`, in bytes.
 const COLUMN_BYTES: u64 = 119;
-/// Bursts in a second: a client reads at full speed, then pauses.
+/// Bursts per second. In each burst the client reads at full speed, then pauses.
 const BURSTS: u64 = 10;
 
-/// What was found.
+/// Results of the slow reader measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Slow {
-    /// Bytes of rows that were read.
+    /// Bytes of row data read.
     pub(super) bytes: u64,
-    /// How long that took, in seconds.
+    /// Time taken to read the result, in seconds.
     pub(super) seconds: f64,
-    /// The proxy's memory before, in KiB.
+    /// Proxy memory before the query, in KiB.
     pub(super) before_kib: u64,
-    /// The most that it had meanwhile, in KiB.
+    /// Peak proxy memory during the query, in KiB.
     pub(super) peak_kib: u64,
 }
 
-/// Reads the result.
+/// Reads a large result at a limited rate and records the proxy's memory usage.
 pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
     let pid = target.proxy_pid()?;
     let options = OptsBuilder::from_opts(target.options()).db_name(Some(target.database.clone()));
     let mut conn = sql::connect(options).await?;
-    // Pools and caches fill before anything counts.
+    // Fill pools and caches before measuring.
     for id in 1..=WARM_UP_QUERIES {
         conn.query_drop(format!("SELECT c FROM sbtest1 WHERE id={id}")).await?;
     }
@@ -45,12 +44,12 @@ pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
     let times = wanted.div_ceil(COLUMN_BYTES * u64::from(args.table_rows));
     let before_kib = processor::resident_kib(pid)?;
     // Resets the peak (proc(5), clear_refs).
-    fs::write(format!("/proc/{pid}/clear_refs"), "5").context("resetting the proxy's peak")?;
+    fs::write(format!("/proc/{pid}/clear_refs"), "5").context("resetting the peak RSS")?;
     let begun = Instant::now();
     let burst = (args.rate_mib << 20) / BURSTS;
     let (mut bytes, mut of_burst) = (0, 0);
     let query = format!("SELECT id, REPEAT(c, {times}) FROM sbtest1");
-    let mut rows = conn.query_iter(query).await.context("asking for the result")?;
+    let mut rows = conn.query_iter(query).await.context("sending the query")?;
     while let Some(row) = rows.next().await.context("reading the result")? {
         let length = text_length(&row)?;
         bytes += length;
@@ -63,7 +62,7 @@ pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
     }
     drop(rows);
     let seconds = begun.elapsed().as_secs_f64();
-    ensure!(bytes >= wanted, "only {bytes} bytes came");
+    ensure!(bytes >= wanted, "the result had only {bytes} bytes");
     let peak_kib = processor::resident_peak_kib(pid)?;
     conn.disconnect().await?;
     Ok(Slow { bytes, seconds, before_kib, peak_kib })
@@ -72,6 +71,6 @@ pub(super) async fn measure(args: &Args, target: &Target) -> Result<Slow> {
 fn text_length(row: &Row) -> Result<u64> {
     match row.as_ref(1) {
         Some(mysql_async::Value::Bytes(bytes)) => Ok(bytes.len() as u64),
-        other => anyhow::bail!("a row has {other:?} for a text"),
+        other => anyhow::bail!("expected a string column, got {other:?}"),
     }
 }

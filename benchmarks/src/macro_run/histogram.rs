@@ -1,6 +1,6 @@
-//! Latencies of one sysbench run, from the histogram that it prints.
+//! Parses the latency histogram that a sysbench run prints.
 
-/// Latencies with their counts, in the order of the latencies.
+/// Latency buckets and their event counts, in ascending order of latency.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
     buckets: Vec<(f64, u64)>,
@@ -8,8 +8,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Takes a line like `       0.150 |**********      4711` if it is one: milliseconds,
-    /// a bar, events.
+    /// Adds a line such as `0.150 |*****  4711` (milliseconds, bar, events); ignores other lines.
     pub fn take_line(&mut self, line: &str) {
         let Some((value, rest)) = line.split_once('|') else {
             return;
@@ -21,8 +20,8 @@ impl Histogram {
         }
     }
 
-    /// The latency, in microseconds, that this part of all events did not exceed. sysbench's
-    /// buckets grow by 1.8 % each; between two of them it is interpolated.
+    /// Returns the latency at quantile `part` (0 to 1), in microseconds. sysbench's buckets grow by
+    /// 1.8% each; the value is interpolated within a bucket.
     pub fn percentile_us(&self, part: f64) -> f64 {
         let wanted = part * self.total as f64;
         let (mut below, mut previous) = (0.0, None);
@@ -40,7 +39,7 @@ impl Histogram {
         previous.unwrap_or_default()
     }
 
-    /// How many events there were.
+    /// Returns the total number of events.
     pub fn total(&self) -> u64 {
         self.total
     }

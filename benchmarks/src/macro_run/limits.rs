@@ -1,32 +1,32 @@
-//! What the results must hold: `--check`.
+//! The performance limits that `--check` enforces.
 
 use super::{
     results::{Cell, Figure, Results},
     sysbench::Sample,
 };
 
-/// One line of the check.
+/// One limit and the value measured for it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Line {
-    /// What is asked.
+    /// Description of the checked value.
     pub what: String,
-    /// The figure; none when it was not measured.
+    /// The measured value, or `None` if it was not measured.
     pub found: Option<f64>,
-    /// The limit.
+    /// The bound that the value must satisfy.
     pub limit: Limit,
 }
 
-/// How a figure is limited.
+/// A bound on a measured value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Limit {
-    /// It must not be more.
+    /// Inclusive upper bound.
     AtMost(f64),
-    /// It must not be less.
+    /// Inclusive lower bound.
     AtLeast(f64),
 }
 
 impl Line {
-    /// Whether it holds; none when it was not measured.
+    /// Returns whether the limit is met, or `None` if the value was not measured.
     pub fn holds(&self) -> Option<bool> {
         self.found.map(|found| match self.limit {
             Limit::AtMost(limit) => found <= limit,
@@ -34,7 +34,7 @@ impl Line {
         })
     }
 
-    /// The line as text.
+    /// Formats the verdict, the value and the limit.
     pub fn text(&self) -> String {
         let verdict = match self.holds() {
             Some(true) => "pass",
@@ -52,7 +52,7 @@ impl Line {
     }
 }
 
-/// Workloads that decide, and the clients with which they do.
+/// The workloads and client counts that the limits apply to.
 const WORKLOADS: [&str; 4] = ["point-text", "point-prepared", "rw-text", "rw-prepared"];
 const CLIENTS: [u32; 2] = [8, 64];
 
@@ -68,7 +68,7 @@ fn latency(sample: &Sample) -> Option<f64> {
     Some(sample.p50_us)
 }
 
-/// Holds the results against all limits.
+/// Checks the results against all limits.
 pub fn check(results: &Results) -> Vec<Line> {
     let mut lines = Vec::new();
     for workload in WORKLOADS {
@@ -77,8 +77,8 @@ pub fn check(results: &Results) -> Vec<Line> {
         }
         of_latency(&mut lines, results, workload);
     }
-    // Read/write transactions of one shard key are the ones that Spider and Shardline can be
-    // compared by on three servers, whatever becomes of transactions over several.
+    // Single-shard-key read/write transactions let Spider and Shardline be compared on three
+    // servers, regardless of how each handles distributed transactions.
     for workload in ["keyed-rw-text", "keyed-rw-prepared"] {
         of_shards(&mut lines, results, workload, 64);
     }
@@ -90,7 +90,7 @@ pub fn check(results: &Results) -> Vec<Line> {
     ];
     for (workload, limit) in scatter {
         let pair = ("shardline-3", "spider-3");
-        let what = "median latency of Spider's";
+        let what = "median latency";
         lines.push(line(results, (workload, 1), pair, (what, latency), Limit::AtMost(limit)));
     }
     lines
@@ -98,7 +98,7 @@ pub fn check(results: &Results) -> Vec<Line> {
 
 fn of_hot_path(lines: &mut Vec<Line>, results: &Results, workload: &str, clients: u32) {
     let place = (workload, clients);
-    let cpu = ("processor time per query", processor as Figure);
+    let cpu = ("CPU time per query", processor as Figure);
     let rate = ("throughput", throughput as Figure);
     let one = |to| ("shardline-1", to);
     lines.push(line(results, place, one("relay"), cpu, Limit::AtMost(1.25)));
@@ -113,13 +113,13 @@ fn of_hot_path(lines: &mut Vec<Line>, results: &Results, workload: &str, clients
 fn of_shards(lines: &mut Vec<Line>, results: &Results, workload: &str, clients: u32) {
     let place = (workload, clients);
     let rate = ("throughput", throughput as Figure);
-    let cpu = ("processor time per query", processor as Figure);
+    let cpu = ("CPU time per query", processor as Figure);
     let three = |to| ("shardline-3", to);
     lines.push(line(results, place, three("shardline-1"), rate, Limit::AtLeast(0.95)));
     lines.push(line(results, place, three("spider-3"), cpu, Limit::AtMost(0.3)));
 }
 
-/// The latency that Shardline adds with one client, in microseconds.
+/// Checks the latency that Shardline adds with one client, in microseconds.
 fn of_latency(lines: &mut Vec<Line>, results: &Results, workload: &str) {
     if !workload.starts_with("point") {
         return;
@@ -128,7 +128,7 @@ fn of_latency(lines: &mut Vec<Line>, results: &Results, workload: &str) {
     let here = results.median(cell, latency);
     let direct = results.median(cell.on("direct"), latency);
     let found = here.zip(direct).map(|(here, direct)| here - direct);
-    let what = format!("{workload}, 1 client: microseconds that shardline-1 adds to the median");
+    let what = format!("{workload}, 1 client: median latency added by shardline-1 (us)");
     lines.push(Line { what, found, limit: Limit::AtMost(30.0) });
 }
 
@@ -141,7 +141,7 @@ fn line(
 ) -> Line {
     let cell = Cell { workload, clients, target };
     let found = results.ratio(cell, cell.on(to), figure);
-    let what = format!("{workload}, {clients} clients: {target}'s {what} as part of {to}'s");
+    let what = format!("{workload}, {clients} clients: {target}'s {what} relative to {to}'s");
     Line { what, found, limit }
 }
 
@@ -161,10 +161,9 @@ mod tests {
             let found = lines.iter().find(|line| line.what.contains(part));
             found.unwrap_or_else(|| panic!("no line {part}"))
         };
-        let relay =
-            of("point-text, 8 clients: shardline-1's processor time per query as part of relay");
+        let relay = of("point-text, 8 clients: shardline-1's CPU time per query relative to relay");
         assert_eq!((relay.found, relay.holds()), (Some(1.5), Some(false)));
-        let rate = of("point-text, 8 clients: shardline-1's throughput as part of haproxy");
+        let rate = of("point-text, 8 clients: shardline-1's throughput relative to haproxy");
         assert_eq!((rate.found, rate.holds()), (Some(0.96), Some(true)));
         assert_eq!(of("point-text, 64").holds(), None);
     }

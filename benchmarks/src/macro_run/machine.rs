@@ -1,36 +1,36 @@
-//! What the machine of a measurement was.
+//! Describes the machine that a benchmark ran on.
 
 use crate::peers::program;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use std::{fs, process::Command};
 
-/// A machine and the programs that were measured on it.
+/// The hardware and software versions of a benchmark run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
-    /// The processor's model.
+    /// CPU model.
     pub processor: String,
-    /// Processors.
+    /// Number of available CPUs.
     pub processors: usize,
     /// Memory, in MiB.
     pub memory_mib: u64,
     /// The kernel's release.
     pub kernel: String,
-    /// The servers' version.
+    /// Database server version.
     pub server: String,
     /// sysbench's version.
     pub sysbench: String,
     /// HAProxy's version, if it is installed.
     pub haproxy: Option<String>,
-    /// The revision of Shardline, if this is a checkout.
+    /// Git revision of Shardline, if run from a checkout.
     pub revision: Option<String>,
 }
 
 impl Machine {
-    /// Asks this machine.
+    /// Collects the details of this machine.
     ///
     /// # Errors
-    /// A server or sysbench is not installed.
+    /// The database server or sysbench is not installed.
     pub fn ask() -> Result<Self> {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
@@ -51,7 +51,7 @@ impl Machine {
         })
     }
 
-    /// In a sentence.
+    /// Formats the details as one line.
     pub fn sentence(&self) -> String {
         let haproxy = self.haproxy.as_deref().unwrap_or("no HAProxy");
         let revision = match &self.revision {
@@ -59,7 +59,7 @@ impl Machine {
             None => String::new(),
         };
         format!(
-            "{} processors ({}), {} MiB, Linux {}, server {}, {}, {haproxy}{revision}",
+            "{} CPUs ({}), {} MiB, Linux {}, server {}, {}, {haproxy}{revision}",
             self.processors,
             self.processor,
             self.memory_mib,
@@ -70,7 +70,7 @@ impl Machine {
     }
 }
 
-/// The value of a line `name : value`.
+/// Returns the value from a line `name : value`.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| {
         let (found, value) = line.split_once(':')?;

@@ -1,4 +1,4 @@
-//! The results as files: a page, everything as JSON, and pictures.
+//! Writes the results as Markdown, JSON and SVG plots.
 
 use super::{
     plot::Bars,
@@ -8,7 +8,7 @@ use super::{
 use anyhow::{Context, Result};
 use std::{fs, path::Path};
 
-/// Clients of the pictures.
+/// Client count shown in the plots.
 const CLIENTS: u32 = 64;
 
 /// Writes all files.
@@ -16,14 +16,12 @@ const CLIENTS: u32 = 64;
 /// # Errors
 /// A file cannot be written.
 pub fn write(results: &Results, folder: &Path) -> Result<()> {
-    fs::create_dir_all(folder).with_context(|| format!("making {}", folder.display()))?;
-    let json = serde_json::to_string_pretty(results).context("writing the results as JSON")?;
+    fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    let json = serde_json::to_string_pretty(results).context("serializing the results")?;
     let mut files = vec![("macro.json", json + "\n")];
     let mut page = report::markdown(results);
     let pictures: [(&str, &str, Figure); 2] = [
-        ("macro-processor.svg", "Processor time of the proxy per query, microseconds", |sample| {
-            sample.proxy_us
-        }),
+        ("macro-processor.svg", "Proxy CPU time per query, microseconds", |sample| sample.proxy_us),
         ("macro-throughput.svg", "Queries per second", |sample| Some(sample.qps)),
     ];
     for (name, title, figure) in pictures {

@@ -1,13 +1,13 @@
-//! Bars as an SVG picture.
+//! Renders bar charts as SVG.
 
 use std::fmt::Write as _;
 
 /// Groups of bars: one group for each workload, one bar for each target.
 #[derive(Clone, Debug)]
 pub struct Bars {
-    /// What stands above.
+    /// Title above the chart.
     pub title: String,
-    /// The targets.
+    /// Target names, shown in the legend.
     pub series: Vec<String>,
     /// A workload's name and its values, one for each target.
     pub groups: Vec<(String, Vec<Option<f64>>)>,
@@ -21,11 +21,11 @@ const LEFT: usize = 60;
 const TOP: usize = 64;
 const HEIGHT: usize = 260;
 const BOTTOM: usize = 36;
-/// Room for the names of the targets.
+/// Width of one legend entry, in pixels.
 const LEGEND: usize = 118;
 
 impl Bars {
-    /// The picture.
+    /// Renders the chart as SVG.
     pub fn svg(&self) -> String {
         let group_width = self.series.len() * BAR + GAP;
         let width =
@@ -92,7 +92,7 @@ fn group(svg: &mut String, left: usize, name: &str, values: &[Option<f64>], most
     );
 }
 
-/// The distance of the lines, and their number, for values up to `most`.
+/// Returns the spacing and number of grid lines for values up to `most`.
 fn scale(most: f64) -> (f64, usize) {
     let mut step = 10_f64.powf((most.max(1e-3) / 5.0).log10().floor());
     for factor in [2.0, 2.5, 2.0] {

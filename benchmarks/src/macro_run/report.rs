@@ -12,16 +12,17 @@ const HEAD: &str = "\
 |---|---|---|---|---|---|---|---|---|---|---|---|---|---|---|
 ";
 
-/// The page.
+/// Renders the results as Markdown.
 pub fn markdown(results: &Results) -> String {
     let mut page = format!(
-        "# Beside the peers\n\nThe same sysbench scripts against every target, in turns, on one machine with client,\n\
-         proxy and servers: {}.\n\n\
-         Each figure is the median of {} runs of {} s (after 1 s of warming up) on tables of {} rows;\n\
-         ratios are medians over the turns. Processor time is user and system, from `/proc/PID/stat`,\n\
-         per query of the same seconds. Latencies are of whole transactions. `relay` is a TCP relay that\n\
-         does nothing else: the floor. Servers run with `innodb_flush_log_at_trx_commit=2` and\n\
-         `sync_binlog=0`. `make bench` makes this page.\n",
+        "# Comparison with peers\n\nThe same sysbench scripts run against every target, \
+         interleaved. Client, proxy and servers\nshare one machine: {}.\n\nEach figure is the \
+         median of {} runs of {} s (after a 1 s warm-up) on tables of {} rows.\nRatios are \
+         medians of the per-repetition ratios. CPU time is user plus system time per \
+         query,\nfrom `/proc/PID/stat`, over the same interval. Latencies are per transaction. \
+         `relay` is a\nminimal TCP relay: the lower bound for any proxy. Servers run \
+         with\n`innodb_flush_log_at_trx_commit=2` and `sync_binlog=0`. `make bench` generates \
+         this page.\n",
         results.machine.sentence(),
         results.repetitions,
         results.seconds,
@@ -71,7 +72,7 @@ fn row(page: &mut String, results: &Results, cell: Cell<'_>) {
     let _ = writeln!(page, "| {} |", columns.join(" | "));
 }
 
-/// What was refused, once for each text.
+/// Appends each target's first error message for the workload.
 fn refusals(page: &mut String, results: &Results, workload: &str, cells: &[Cell<'_>]) {
     let mut told: Vec<(&str, &str)> = Vec::new();
     for cell in cells.iter().filter(|cell| cell.workload == workload) {
@@ -81,11 +82,11 @@ fn refusals(page: &mut String, results: &Results, workload: &str, cells: &[Cell<
         }
     }
     for (target, text) in told {
-        let _ = writeln!(page, "\n{target} refuses: `{}`", text.replace('`', "'"));
+        let _ = writeln!(page, "\n{target} rejected the workload: `{}`", text.replace('`', "'"));
     }
 }
 
-/// A number with so many digits behind the point; `-` for none.
+/// Formats a number with `digits` decimal places, or `-` for `None`.
 fn number(value: Option<f64>, digits: usize) -> String {
     match value {
         Some(value) if digits == 0 => grouped(value),
@@ -94,7 +95,7 @@ fn number(value: Option<f64>, digits: usize) -> String {
     }
 }
 
-/// A whole number with commas between thousands.
+/// Formats a rounded number with thousands separators.
 fn grouped(value: f64) -> String {
     let digits = format!("{value:.0}");
     let mut text = String::new();

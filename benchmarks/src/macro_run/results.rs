@@ -1,5 +1,5 @@
-//! Everything that was measured, run by run, and what follows from it: medians, and ratios
-//! between runs of the same turn.
+//! The raw result of every run, and statistics derived from them: medians, and ratios between runs
+//! of the same repetition.
 
 use super::{
     machine::Machine,
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 /// All runs of one measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Results {
-    /// Where it was measured.
+    /// The machine that the benchmark ran on.
     pub machine: Machine,
     /// Length of one run, in seconds.
     pub seconds: u64,
     /// Runs of each cell.
     pub repetitions: u32,
-    /// Rows of a table.
+    /// Rows per table.
     pub table_rows: u32,
-    /// The runs, in the order in which they were made.
+    /// The runs, in execution order.
     pub records: Vec<Record>,
 }
 
@@ -27,39 +27,39 @@ pub struct Results {
 pub struct Record {
     /// The workload's name.
     pub workload: String,
-    /// Clients at once.
+    /// Number of concurrent clients.
     pub clients: u32,
     /// The target's name.
     pub target: String,
-    /// Which turn it was, from 0.
+    /// Zero-based index of the repetition.
     pub turn: u32,
-    /// How it ended.
+    /// The measurements, or the target's error.
     pub outcome: Outcome,
 }
 
-/// Which runs: a workload, a number of clients, a target.
+/// A combination of workload, client count and target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cell<'a> {
     /// The workload's name.
     pub workload: &'a str,
-    /// Clients at once.
+    /// Number of concurrent clients.
     pub clients: u32,
     /// The target's name.
     pub target: &'a str,
 }
 
-/// One figure of a run.
+/// Extracts one metric from a run.
 pub type Figure = fn(&Sample) -> Option<f64>;
 
 impl Cell<'_> {
-    /// The same workload and clients on another target.
+    /// Returns the cell with this workload and client count on another target.
     pub fn on<'a>(&'a self, target: &'a str) -> Cell<'a> {
         Cell { target, ..*self }
     }
 }
 
 impl Results {
-    /// The cells that there are, in the order in which they were measured.
+    /// Returns the measured cells, in execution order.
     pub fn cells(&self) -> Vec<Cell<'_>> {
         let mut cells = Vec::new();
         for record in &self.records {
@@ -84,7 +84,7 @@ impl Results {
         self.records.iter().filter(of_cell).map(|record| (record.turn, &record.outcome))
     }
 
-    /// A figure of a cell in each turn.
+    /// Returns a cell's metric for each repetition.
     fn turns(&self, cell: Cell<'_>, figure: Figure) -> Vec<(u32, f64)> {
         let value = |(turn, outcome): (u32, &Outcome)| match outcome {
             Outcome::Measured(sample) => Some((turn, figure(sample)?)),
@@ -93,7 +93,7 @@ impl Results {
         self.runs(cell).filter_map(value).collect()
     }
 
-    /// Why a cell was refused, if it was.
+    /// Returns the error with which the target rejected the cell's workload, if any.
     pub fn refusal<'a>(&'a self, cell: Cell<'a>) -> Option<&'a str> {
         self.runs(cell).find_map(|(_, outcome)| match outcome {
             Outcome::Refused(text) => Some(text.as_str()),
@@ -101,12 +101,12 @@ impl Results {
         })
     }
 
-    /// The median of a figure over a cell's runs.
+    /// Returns the median of a metric over a cell's runs.
     pub fn median(&self, cell: Cell<'_>, figure: Figure) -> Option<f64> {
         median(self.turns(cell, figure).into_iter().map(|(_, value)| value).collect())
     }
 
-    /// The median, over the turns, of a figure's ratio between two cells.
+    /// Returns the median of the per-repetition ratios of a metric between two cells.
     pub fn ratio(&self, cell: Cell<'_>, to: Cell<'_>, figure: Figure) -> Option<f64> {
         let others = self.turns(to, figure);
         let ratios = self.turns(cell, figure).into_iter().filter_map(|(turn, value)| {
@@ -117,7 +117,7 @@ impl Results {
     }
 }
 
-/// The middle of some values.
+/// Returns the median, or `None` if `values` is empty.
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = *values.get(values.len() / 2)?;
@@ -129,8 +129,7 @@ pub fn median(mut values: Vec<f64>) -> Option<f64> {
 pub(super) mod tests {
     use super::*;
 
-    /// Results with one workload: each target's queries per second and processor time, turn
-    /// by turn.
+    /// Builds results for one workload from each target's QPS and CPU time per repetition.
     pub(crate) fn results(targets: &[(&str, &[(f64, f64)])]) -> Results {
         let mut records = Vec::new();
         for (target, turns) in targets {

@@ -1,6 +1,6 @@
-//! One run of sysbench against one target. Queries and processor time are counted over the
-//! same window: from the end of its first second to its last report, so that connecting
-//! and preparing are not in it.
+//! Runs sysbench once against one target. Queries and CPU time are counted over the same window,
+//! from the end of the first second to the last report, which excludes connecting and preparing
+//! statements.
 
 use super::{histogram::Histogram, workload::Workload};
 use crate::peers::{
@@ -20,14 +20,14 @@ use tokio::{
     process::Command,
 };
 
-/// Seconds before the window begins.
+/// Warm-up before the measurement window, in seconds.
 const WARM_UP_S: u64 = 1;
-/// How much longer than its time a run may take: connecting, preparing, the last events.
+/// Extra time allowed for connecting, preparing statements and finishing the last events.
 const GRACE: Duration = Duration::from_secs(60);
-/// Lines of errors that are kept of a run.
+/// Maximum number of error lines kept per run.
 const ERRORS_MAX: usize = 20;
 
-/// What one run has shown.
+/// The measurements of one run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Sample {
     /// Transactions per second.
@@ -36,15 +36,15 @@ pub struct Sample {
     pub qps: f64,
     /// Median latency of a transaction, in microseconds.
     pub p50_us: f64,
-    /// The latency that 95 % do not exceed.
+    /// 95th percentile latency, in microseconds.
     pub p95_us: f64,
-    /// The latency that 99 % do not exceed.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: f64,
-    /// The proxy's processor time per query, in microseconds.
+    /// Proxy CPU time per query, in microseconds; `None` without a local proxy.
     pub proxy_us: Option<f64>,
-    /// The servers' processor time per query, in microseconds.
+    /// Server CPU time per query, in microseconds.
     pub servers_us: f64,
-    /// The client's processor time per query, in microseconds.
+    /// Client CPU time per query, in microseconds.
     pub client_us: f64,
     /// The proxy's memory at the end, in KiB.
     pub proxy_kib: Option<u64>,
@@ -56,14 +56,14 @@ pub struct Sample {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It ran to its end.
+    /// The run completed.
     Measured(Sample),
-    /// The target refused a statement, which ended the run.
+    /// The target rejected a statement, which ended the run.
     Refused(String),
 }
 
 impl Outcome {
-    /// In a line, for whoever waits.
+    /// Formats the outcome as a progress line.
     pub fn line(&self) -> String {
         match self {
             Self::Refused(text) => format!("refused: {text}"),
@@ -82,24 +82,23 @@ impl Outcome {
     }
 }
 
-/// What is run.
+/// The parameters of one sysbench run.
 #[derive(Clone, Copy, Debug)]
 pub struct Run<'a> {
-    /// The target.
+    /// The target to connect to.
     pub target: &'a Target,
-    /// The workload.
+    /// The workload to run.
     pub workload: &'a Workload,
-    /// Its script.
+    /// Path or name of the workload's script.
     pub script: &'a Path,
-    /// Clients at once.
+    /// Number of concurrent clients.
     pub clients: u32,
-    /// Length of the window, in seconds.
+    /// Length of the measurement window, in seconds.
     pub seconds: u64,
-    /// Rows of a table.
+    /// Rows per table.
     pub rows: u32,
 }
 
-/// One line of sysbench's reports in between.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Report {
     tps: f64,
@@ -107,7 +106,7 @@ struct Report {
     errors: f64,
 }
 
-/// Processor time at one moment.
+/// A sample of cumulative CPU times.
 #[derive(Clone, Copy, Debug)]
 struct Moment {
     at: Instant,
@@ -116,15 +115,15 @@ struct Moment {
     client_us: u64,
 }
 
-/// What was read of a run so far.
+/// The output of a run parsed so far.
 #[derive(Debug, Default)]
 struct Reading {
-    /// That of the warming up.
+    /// The report for the warm-up second.
     first: Option<(Report, Moment)>,
-    /// Those of the window.
+    /// The reports within the measurement window.
     reports: Vec<Report>,
     last: Option<Moment>,
-    /// When the totals came, and transactions and queries of the whole run.
+    /// CPU times when the final statistics arrived; `totals` is transactions and queries.
     end: Option<Moment>,
     totals: [f64; 2],
     histogram: Histogram,
@@ -132,10 +131,10 @@ struct Reading {
 }
 
 impl Run<'_> {
-    /// Runs it.
+    /// Runs sysbench and parses its output.
     ///
     /// # Errors
-    /// sysbench cannot be started, does not end, or prints what is not understood.
+    /// sysbench cannot be started, times out, or prints unexpected output.
     pub async fn run(self) -> Result<Outcome> {
         let mut child = Command::new(program::find("sysbench", "sysbench")?)
             .args(self.arguments())
@@ -145,9 +144,9 @@ impl Run<'_> {
             .kill_on_drop(true)
             .spawn()
             .context("starting sysbench")?;
-        let client = child.id().context("sysbench has ended at once")?;
-        let stdout = child.stdout.take().context("sysbench's output")?;
-        let stderr = child.stderr.take().context("sysbench's errors")?;
+        let client = child.id().context("sysbench exited immediately")?;
+        let stdout = child.stdout.take().context("capturing sysbench's stdout")?;
+        let stderr = child.stderr.take().context("capturing sysbench's stderr")?;
         let limit = GRACE + Duration::from_secs(WARM_UP_S + self.seconds);
         let work = async {
             let (reading, errors) = tokio::join!(self.read(stdout, client), read_errors(stderr));
@@ -157,10 +156,10 @@ impl Run<'_> {
         };
         let (reading, status) = tokio::time::timeout(limit, work)
             .await
-            .with_context(|| format!("sysbench does not end in {} s", limit.as_secs()))??;
+            .with_context(|| format!("sysbench did not finish within {} s", limit.as_secs()))??;
         if !status.success() || !reading.errors.is_empty() {
             let Some(error) = reading.errors.first() else {
-                bail!("sysbench ended with {status} without a word");
+                bail!("sysbench ended with {status} and printed no error");
             };
             return Ok(Outcome::Refused(shortened(error)));
         }
@@ -228,8 +227,8 @@ impl Run<'_> {
 }
 
 impl Reading {
-    /// The window: its rates, and the moments around it. The last report may be missing, as
-    /// it races with the end; when it was the only one, the totals are its like.
+    /// Returns the window's rates and the CPU samples at its start and end. The last report races
+    /// with the end of the run; if no report arrived in the window, uses the totals.
     fn window(&self) -> Option<(Report, Moment, Moment)> {
         let (warm_up, first) = self.first?;
         if let Some(last) = self.last {
@@ -256,9 +255,9 @@ impl Reading {
 
     fn sample(&self, proxy_kib: Option<u64>) -> Result<Sample> {
         let (rates, first, last) =
-            self.window().context("sysbench has reported too little: did it run for a second?")?;
+            self.window().context("sysbench printed too few reports: did it run for 1 s?")?;
         let queries = rates.qps * (last.at - first.at).as_secs_f64();
-        ensure!(queries > 0.0, "sysbench has reported no queries");
+        ensure!(queries > 0.0, "sysbench reported no queries");
         let each = |first: u64, last: u64| last.saturating_sub(first) as f64 / queries;
         let proxy_us = first.proxy_us.zip(last.proxy_us).map(|(first, last)| each(first, last));
         Ok(Sample {
@@ -286,7 +285,7 @@ async fn read_errors(output: impl AsyncRead + Unpin) -> Result<Vec<String>> {
     Ok(errors)
 }
 
-/// Understands `[ 2s ] thds: 8 tps: 9.00 qps: 180.00 (r/w/o: ...) lat (ms,95%): 3 err/s: 0.00`.
+/// Parses `[ 2s ] thds: 8 tps: 9.00 qps: 180.00 (r/w/o: ...) lat (ms,95%): 3 err/s: 0.00`.
 fn report(line: &str) -> Option<Report> {
     let rest = line.strip_prefix("[ ")?;
     let number = |label: &str| {
@@ -296,15 +295,15 @@ fn report(line: &str) -> Option<Report> {
     Some(Report { tps: number(" tps: ")?, qps: number(" qps: ")?, errors: number(" err/s: ")? })
 }
 
-/// Understands `    transactions:   4711   (1177.15 per sec.)` and its like for queries: a
-/// place in the totals, and the total.
+/// Parses `transactions: 4711 (1177.15 per sec.)` or the matching `queries:` line into an index of
+/// `totals` and its value.
 fn total(line: &str) -> Option<(usize, f64)> {
     let (label, rest) = line.trim().split_once(':')?;
     let place = ["transactions", "queries"].iter().position(|known| *known == label)?;
     Some((place, rest.split_whitespace().next()?.parse().ok()?))
 }
 
-/// An error's text without what sysbench says around it.
+/// Strips sysbench's prefixes from an error message and truncates it.
 fn shortened(line: &str) -> String {
     let text = line.split_once("FATAL: ").map_or(line, |(_, rest)| rest);
     let text = text.split_once("() returned ").map_or(text, |(_, rest)| rest);

@@ -1,56 +1,56 @@
-//! The workloads: sysbench's own scripts and a few of ours, with what each needs.
+//! Workload definitions: stock and custom sysbench scripts, with their options and tables.
 
 use crate::peers::data::TableSet;
 use anyhow::{Context, Result, bail};
 use shardline_tests::folder::Folder;
 use std::{fs, path::PathBuf};
 
-/// One workload.
+/// A sysbench script with its options, tables and client counts.
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
-    /// Its name in flags and results.
+    /// Name used in flags and results.
     pub name: &'static str,
-    /// What it does, for the report.
+    /// Description for the report.
     pub what: &'static str,
-    /// The script.
+    /// The Lua script to run.
     script: Script,
-    /// More options of sysbench.
+    /// Additional sysbench options.
     pub options: &'static [&'static str],
     /// Whether statements are prepared, or sent as text.
     pub prepared: bool,
-    /// The tables.
+    /// The tables that the script needs.
     pub set: TableSet,
-    /// How many clients, unless a flag says otherwise.
+    /// Default client counts; `--clients` overrides them.
     pub clients: &'static [u32],
 }
 
-/// Where a script is from.
+/// The source of a script.
 #[derive(Clone, Copy, Debug)]
 enum Script {
-    /// sysbench's package.
+    /// Shipped with sysbench.
     Stock(&'static str),
-    /// Ours, of this name.
+    /// Embedded in this binary, by file name.
     Own(&'static str),
 }
 
-/// Our scripts, by name.
+/// The embedded scripts, by file name.
 const OWN: &[(&str, &str)] = &[
     ("keyed_read_write.lua", include_str!("../../lua/keyed_read_write.lua")),
     ("multi_insert.lua", include_str!("../../lua/multi_insert.lua")),
     ("scatter.lua", include_str!("../../lua/scatter.lua")),
 ];
 
-/// Our scripts as files, where sysbench can read them.
+/// The embedded scripts, written to files that sysbench can read.
 #[derive(Debug)]
 pub struct Scripts {
     folder: Folder,
 }
 
 impl Scripts {
-    /// Writes them to a temporary folder.
+    /// Writes the scripts to a temporary directory.
     ///
     /// # Errors
-    /// They cannot be written.
+    /// A file cannot be written.
     pub fn write() -> Result<Self> {
         let folder = Folder::new()?;
         for (name, text) in OWN {
@@ -59,7 +59,7 @@ impl Scripts {
         Ok(Self { folder })
     }
 
-    /// What sysbench is given to run a workload.
+    /// Returns the script argument for sysbench.
     pub fn path(&self, workload: &Workload) -> PathBuf {
         match workload.script {
             Script::Stock(name) => name.into(),
@@ -68,11 +68,11 @@ impl Scripts {
     }
 }
 
-/// Clients of the workloads that decide.
+/// Client counts of the main workloads.
 const ALL: &[u32] = &[1, 8, 64, 512];
-/// Clients of the others.
+/// Client count of the secondary workloads.
 const MANY: &[u32] = &[64];
-/// Clients of statements that keep every processor busy by themselves.
+/// Client count of workloads where one statement already saturates every CPU.
 const ONE: &[u32] = &[1];
 
 const fn stock(name: &'static str, what: &'static str, script: &'static str) -> Workload {
@@ -108,7 +108,7 @@ const RANGE: Workload = Workload {
     ..stock("range-text", "SELECT of 100 rows by a range of keys, as text", "oltp_read_only")
 };
 
-const KEYED: &str = "transactions of ten statements that name one shard key";
+const KEYED: &str = "transactions of 10 statements with one shard key value";
 
 /// All workloads, in the order in which they run.
 pub const WORKLOADS: &[Workload] = &[
@@ -129,7 +129,7 @@ pub const WORKLOADS: &[Workload] = &[
     own("keyed-rw-text", KEYED, "keyed_read_write.lua"),
     Workload { prepared: true, ..own("keyed-rw-prepared", KEYED, "keyed_read_write.lua") },
     RANGE,
-    Workload { name: "range-prepared", what: "the same, prepared", prepared: true, ..RANGE },
+    Workload { name: "range-prepared", what: "range-text, prepared", prepared: true, ..RANGE },
     Workload {
         clients: MANY,
         set: TableSet::Empty,
@@ -141,7 +141,7 @@ pub const WORKLOADS: &[Workload] = &[
     },
     Workload {
         clients: MANY,
-        ..stock("update-plain-text", "UPDATE of another column by key", "oltp_update_non_index")
+        ..stock("update-plain-text", "non-index UPDATE by key", "oltp_update_non_index")
     },
     Workload {
         clients: &[8],
@@ -149,28 +149,28 @@ pub const WORKLOADS: &[Workload] = &[
         ..own("multi-insert", "INSERT of 100 rows", "multi_insert.lua")
     },
     scatter("scatter-count", "COUNT(*) over 300,000 rows", &["--statement=count"]),
-    scatter("scatter-group", "GROUP BY with 100 groups over them", &["--statement=group"]),
-    scatter("scatter-order", "ORDER BY LIMIT 10 over them", &["--statement=order"]),
-    scatter("scatter-average", "AVG and COUNT(DISTINCT) over them", &["--statement=average"]),
+    scatter("scatter-group", "GROUP BY with 100 groups over 300,000 rows", &["--statement=group"]),
+    scatter("scatter-order", "ORDER BY LIMIT 10 over 300,000 rows", &["--statement=order"]),
+    scatter("scatter-average", "AVG and COUNT(DISTINCT), 300,000 rows", &["--statement=average"]),
 ];
 
 impl Workload {
-    /// Whether a target is measured with it: a relay of one server's long answers says
-    /// nothing.
+    /// Whether to run this workload on `target`. Full scans skip the TCP relays, which would only
+    /// measure the single server behind them.
     pub fn suits(&self, target: &str) -> bool {
         self.set != TableSet::Scatter || !["relay", "haproxy"].contains(&target)
     }
 }
 
-/// Finds workloads by name; a name's beginning stands for all that have it.
+/// Finds workloads by name or name prefix.
 ///
 /// # Errors
-/// There is none of that name.
+/// A name matches no workload.
 pub fn find(names: &[String]) -> Result<Vec<Workload>> {
     for name in names {
         if !WORKLOADS.iter().any(|workload| workload.name.starts_with(name.as_str())) {
             let all: Vec<&str> = WORKLOADS.iter().map(|workload| workload.name).collect();
-            bail!("no workload {name}: there are {}", all.join(", "));
+            bail!("unknown workload {name}; available: {}", all.join(", "));
         }
     }
     let wanted =

@@ -1,4 +1,4 @@
-//! Two shards with a table, half of whose rows go from the one to the other.
+//! Fixture: two shards and a table, half of whose rows move from the first to the second.
 
 use super::clients::Clients;
 use crate::peers::program;
@@ -17,25 +17,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Rows of one INSERT.
+/// Rows per INSERT.
 const INSERT_ROWS: u32 = 1_000;
 /// The slots of the first of two shards.
 pub(super) const HALF: Range<u16> = 0..8_192;
-/// Between two looks at a job.
+/// Job polling interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Looks that a change of owners is felt in, until its job tells of it.
+/// Number of polls, before a job reports a cutover, whose latency is attributed to it.
 const AROUND_LOOKS: usize = 25;
-/// A job that takes longer is stuck.
+/// A job that takes longer than this is considered stuck.
 const JOB_MAX: Duration = Duration::from_secs(600);
 
-/// The running servers.
 pub(super) struct Bed {
     pub(super) cluster: Cluster,
     pub(super) rows: u32,
     control: Conn,
 }
 
-/// What is told of a job.
+/// A job's row in `shardline.jobs`.
 #[derive(Clone, Debug)]
 pub(super) struct Told {
     pub(super) id: String,
@@ -45,7 +44,7 @@ pub(super) struct Told {
     pub(super) pause_ms: f64,
 }
 
-/// A program of MariaDB's that logs in to a server.
+/// Builds a command that runs a MariaDB client binary against `server`.
 fn client(name: &str, server: &Server) -> Result<Command> {
     let mut command = Command::new(program::find(name, "mariadb-client")?);
     command.arg("--no-defaults").arg("--socket").arg(server.socket());
@@ -66,16 +65,16 @@ impl Bed {
             let mut insert = "INSERT INTO b.row VALUES ".to_owned();
             for id in first..rows.min(first + INSERT_ROWS) {
                 let comma = if id > first { "," } else { "" };
-                write!(insert, "{comma}({id},0,'{id:0120}')").context("making an INSERT")?;
+                write!(insert, "{comma}({id},0,'{id:0120}')").context("building an INSERT")?;
             }
             control.query_drop(insert).await?;
         }
         Ok(Self { cluster, rows, control })
     }
 
-    /// How long `mariadb-dump | mariadb` takes for the rows of the first shard.
+    /// Times `mariadb-dump | mariadb` for the rows of the first shard.
     pub(super) async fn dump(&self) -> Result<Duration> {
-        let [from, to] = self.cluster.shards.as_slice() else { anyhow::bail!("not two shards") };
+        let [from, to] = self.cluster.shards.as_slice() else { anyhow::bail!("need 2 shards") };
         let mut server = to.connect().await?;
         let fresh = ["DROP DATABASE IF EXISTS dumped", "CREATE DATABASE dumped"];
         sql::run(&mut server, &fresh).await?;
@@ -85,9 +84,9 @@ impl Bed {
         let begun = Instant::now();
         let ran = tokio::task::spawn_blocking(move || -> Result<()> {
             let mut dump = dump.spawn().context("starting mariadb-dump")?;
-            let rows = dump.stdout.take().context("the dump's output")?;
+            let rows = dump.stdout.take().context("capturing mariadb-dump's output")?;
             let loaded = load.stdin(rows).status().context("running mariadb")?;
-            ensure!(dump.wait()?.success() && loaded.success(), "the dump was not loaded");
+            ensure!(dump.wait()?.success() && loaded.success(), "mariadb-dump | mariadb failed");
             Ok(())
         });
         ran.await.context("loading a dump")??;
@@ -96,17 +95,17 @@ impl Bed {
         Ok(took)
     }
 
-    /// Begins a job that moves slots to the second shard.
+    /// Starts a job that moves `slots` to the second shard, and returns its id.
     pub(super) async fn begin(&mut self, slots: &Range<u16>, until: &str) -> Result<String> {
         let (first, last) = (slots.start, slots.end - 1);
         let call = format!(
             "CALL shardline.rebalance_start('table=b.row', 'slots={first}-{last}', 'to=s2', 'until={until}')"
         );
         let rows = sql::rows(&mut self.control, &call).await?;
-        rows.first().and_then(|row| row.first()).cloned().context("no job has begun")
+        rows.first().and_then(|row| row.first()).cloned().context("no job id was returned")
     }
 
-    /// Copies, and says how long that took until both sides were alike.
+    /// Runs a job until it is ready. Returns its status and the duration of the copy.
     pub(super) async fn copy(&mut self) -> Result<(Told, Duration)> {
         let begun = Instant::now();
         let id = self.begin(&HALF, "ready").await?;
@@ -115,14 +114,14 @@ impl Bed {
         Ok((self.reaches(&id, &["ready"]).await?, took))
     }
 
-    /// Says what is wanted of a job.
+    /// Calls `shardline.rebalance_<verb>` on a job.
     pub(super) async fn wish(&mut self, id: &str, verb: &str) -> Result<()> {
         sql::rows(&mut self.control, &format!("CALL shardline.rebalance_{verb}({id})")).await?;
         Ok(())
     }
 
-    /// Waits until a job has changed owners; the longest statement of clients shortly before, and the pause
-    /// that the job tells, in milliseconds.
+    /// Waits until a job reaches `phase` after a cutover. Returns the highest client latency
+    /// shortly before that and the pause reported by the job, both in milliseconds.
     pub(super) async fn reaches_beside(
         &mut self,
         id: &str,
@@ -132,7 +131,7 @@ impl Bed {
         let (begun, mut felt) = (Instant::now(), VecDeque::new());
         loop {
             let told = self.look(id).await?;
-            ensure!(begun.elapsed() < JOB_MAX, "job {id} is {} for ever", told.phase);
+            ensure!(begun.elapsed() < JOB_MAX, "job {id} is stuck in phase {}", told.phase);
             felt.push_back(clients.since_last().longest_ms);
             if felt.len() > AROUND_LOOKS {
                 felt.pop_front();
@@ -151,9 +150,9 @@ impl Bed {
         let rows = sql::rows(&mut self.control, &sql).await?;
         let [phase, copied, pause, error] = rows.first().map(Vec::as_slice).unwrap_or_default()
         else {
-            anyhow::bail!("job {id} is gone")
+            anyhow::bail!("job {id} not found")
         };
-        ensure!(phase != "failed", "job {id} has failed: {error}");
+        ensure!(phase != "failed", "job {id} failed: {error}");
         let (rows, pause_ms) = (copied.parse()?, pause.parse()?);
         Ok(Told { id: id.to_owned(), phase: phase.clone(), rows, pause_ms })
     }
@@ -166,7 +165,7 @@ impl Bed {
             if phases.contains(&told.phase.as_str()) {
                 return Ok(told);
             }
-            ensure!(begun.elapsed() < JOB_MAX, "job {id} is {} for ever", told.phase);
+            ensure!(begun.elapsed() < JOB_MAX, "job {id} is stuck in phase {}", told.phase);
             tokio::time::sleep(LOOK_PAUSE).await;
         }
     }

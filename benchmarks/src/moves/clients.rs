@@ -1,4 +1,4 @@
-//! Clients that read and write single rows at a steady rate, and know what each answer must be.
+//! Clients that read and write single rows at a steady rate and verify each result.
 
 use super::bed::Bed;
 use crate::random::Random;
@@ -13,7 +13,7 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// What clients have felt over some time.
+/// Client latency over an interval.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub(super) struct Felt {
     pub(super) statements: usize,
@@ -22,7 +22,6 @@ pub(super) struct Felt {
     pub(super) longest_ms: f64,
 }
 
-/// Those that run.
 pub(super) struct Clients {
     stop: Arc<AtomicBool>,
     taken: Arc<Mutex<Vec<Duration>>>,
@@ -30,7 +29,7 @@ pub(super) struct Clients {
     begun: Instant,
 }
 
-/// What they have done.
+/// The total work done by the clients.
 pub(super) struct Done {
     statements: u64,
     time: Duration,
@@ -43,7 +42,7 @@ impl Done {
 }
 
 impl Clients {
-    /// Begins; all together make so many statements a second, or as many as they can.
+    /// Starts `count` clients at a combined `rate` in statements/s; `None` is unlimited.
     pub(super) async fn start(bed: &Bed, count: usize, rate: Option<f64>) -> Result<Self> {
         let (stop, taken) = (Arc::<AtomicBool>::default(), Arc::default());
         let mut running = Vec::new();
@@ -62,7 +61,7 @@ impl Clients {
         Ok(Self { stop, taken, running, begun: Instant::now() })
     }
 
-    /// What they have felt since this was asked last.
+    /// Returns the latency statistics since the previous call.
     pub(super) fn since_last(&self) -> Felt {
         let mut taken =
             std::mem::take(&mut *self.taken.lock().unwrap_or_else(|lock| lock.into_inner()));
@@ -74,10 +73,10 @@ impl Clients {
         Felt { statements: taken.len(), p50_ms: at(50), p99_ms: at(99), longest_ms: at(100) }
     }
 
-    /// Ends them.
+    /// Stops the clients.
     ///
     /// # Errors
-    /// A statement has failed, or its answer was wrong.
+    /// A statement failed or returned a wrong result.
     pub(super) async fn finish(self) -> Result<Done> {
         self.stop.store(true, Ordering::Relaxed);
         let mut statements = 0;
@@ -92,9 +91,9 @@ struct Client {
     session: Conn,
     random: Random,
     rows: u64,
-    /// How many clients there are, and which one it is: each has rows of its own.
+    /// Number of clients and this client's index; each client has its own rows.
     own: (u64, u64),
-    /// From one statement to the next.
+    /// Interval between statements; `None` is unlimited.
     pause: Option<Duration>,
     stop: Arc<AtomicBool>,
     taken: Arc<Mutex<Vec<Duration>>>,
@@ -115,7 +114,7 @@ impl Client {
                 let write = format!("UPDATE b.row SET n = n + 1 WHERE id = {id}");
                 self.session.query_drop(write).await?;
                 let changed = self.session.affected_rows();
-                ensure!(changed == 1, "{changed} rows of the number {id} were changed");
+                ensure!(changed == 1, "the UPDATE of id {id} changed {changed} rows instead of 1");
             }
             statements += 1;
             self.taken.lock().unwrap_or_else(|lock| lock.into_inner()).push(begun.elapsed());

@@ -1,4 +1,4 @@
-//! The figures as a Markdown table and as JSON.
+//! Data move results as Markdown and JSON.
 
 use super::clients::Felt;
 use crate::macro_run::machine::Machine;
@@ -6,27 +6,26 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 use std::{fmt::Write, fs, path::Path};
 
-/// Clients may take so many times as long while rows are copied, at their 99th percentile.
+/// Target: maximum ratio of client p99 latency during the copy to the baseline.
 const SLOWER_MAX: f64 = 2.0;
-/// A change of owners may hold a statement for so long: the 99th percentile, and ever.
+/// Target: maximum cutover pause in milliseconds, at p99 and overall.
 const PAUSE_MAX_MS: (f64, f64) = (100.0, 1_000.0);
 
-/// What was measured.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report {
     pub(super) clients: usize,
-    /// Statements of all clients a second: what they reached at most, and what they kept to.
+    /// Peak statements/s of all clients; `per_second` is the rate sustained during moves.
     pub(super) most_per_second: f64,
     pub(super) per_second: f64,
-    /// Rows of one copy.
+    /// Rows per copy.
     pub(super) rows: u64,
     pub(super) dumps_s: Vec<f64>,
     pub(super) copies_s: Vec<f64>,
-    /// The copy beside clients.
+    /// Duration of the throttled copy under client load, in seconds.
     pub(super) yielding_s: f64,
     pub(super) calm: Felt,
     pub(super) copying: Felt,
-    /// The longest statement of clients around each change of owners, and the pause that the job told.
+    /// Per cutover, in ms: the highest client latency, and the pause reported by the job.
     pub(super) pauses_ms: Vec<(f64, f64)>,
 }
 
@@ -48,10 +47,10 @@ impl Report {
         let felt = sorted(self.pauses_ms.iter().map(|(felt, _)| *felt));
         let told = sorted(self.pauses_ms.iter().map(|(_, told)| *told));
         let mut text = format!(
-            "# Rows on the move\n\nOne machine has clients, proxy and servers: {}.\n\n\
-             {} rows go from one shard to another, by a job and by `mariadb-dump | mariadb` in turns. Then {} clients \
-             read and write single rows, {:.0} statements a second, half of what they reach.\n\n\
-             | | seconds | rows a second |\n|---|---|---|\n",
+            "# Data moves\n\nClients, proxy and servers share one machine: {}.\n\n{} rows move \
+             between two shards, alternately by a job and by `mariadb-dump | mariadb`. Then {} \
+             clients read and write single rows at {:.0} statements/s, 50% of their peak \
+             rate.\n\n| | seconds | rows/s |\n|---|---|---|\n",
             Machine::ask()?.sentence(),
             self.rows,
             self.clients,
@@ -60,21 +59,21 @@ impl Report {
         let rows = self.rows as f64;
         for (what, seconds) in [
             ("`mariadb-dump \\| mariadb`", dump),
-            ("copy of a job, no clients", copy),
-            ("the same beside clients, yielding to them", self.yielding_s),
+            ("job copy, no clients", copy),
+            ("job copy, throttled under client load", self.yielding_s),
         ] {
             writeln!(text, "| {what} | {seconds:.1} | {:.0} |", rows / seconds)?;
         }
-        text += "\n| clients | p50, ms | p99, ms | longest, ms |\n|---|---|---|---|\n";
-        for (what, felt) in [("nothing moves", self.calm), ("rows are copied", self.copying)] {
+        text += "\n| client latency | p50, ms | p99, ms | max, ms |\n|---|---|---|---|\n";
+        for (what, felt) in [("baseline", self.calm), ("during the copy", self.copying)] {
             let Felt { p50_ms, p99_ms, longest_ms, .. } = felt;
             writeln!(text, "| {what} | {p50_ms:.2} | {p99_ms:.2} | {longest_ms:.1} |")?;
         }
         writeln!(
             text,
-            "\n| {} changes of owners | p50, ms | p99, ms | longest, ms |\n|---|---|---|---|\n\
-             | longest statement around each | {:.0} | {:.0} | {:.0} |\n\
-             | pause as the job tells it | {:.0} | {:.0} | {:.0} |",
+            "\n| {} cutovers | p50, ms | p99, ms | max, ms |\n|---|---|---|---|\n| slowest \
+             statement per cutover | {:.0} | {:.0} | {:.0} |\n| pause reported by the job | \
+             {:.0} | {:.0} | {:.0} |",
             felt.len(),
             at(&felt, 50),
             at(&felt, 99),
@@ -86,10 +85,9 @@ impl Report {
         let (p99_max, longest_max) = PAUSE_MAX_MS;
         writeln!(
             text,
-            "\n| ratio | measured | aim |\n|---|---|---|\n\
-             | rate of the copy to that of the dump | {:.2} | at least 1 |\n\
-             | clients' p99, copy to calm | {:.2} | at most {SLOWER_MAX} |\n\
-             | pause, p99 and longest, ms | {:.0}, {:.0} | at most {p99_max}, {longest_max} |",
+            "\n| metric | measured | target |\n|---|---|---|\n| copy rate / dump rate | {:.2} | \
+             at least 1 |\n| client p99, copy / baseline | {:.2} | at most {SLOWER_MAX} |\n| \
+             pause, p99 and max, ms | {:.0}, {:.0} | at most {p99_max}, {longest_max} |",
             dump / copy,
             self.copying.p99_ms / self.calm.p99_ms,
             at(&felt, 99),
@@ -99,7 +97,7 @@ impl Report {
     }
 
     pub(super) fn write(&self, folder: &Path) -> Result<()> {
-        fs::create_dir_all(folder).context("making the folder of results")?;
+        fs::create_dir_all(folder).context("creating the results directory")?;
         let json = serde_json::to_string_pretty(self)? + "\n";
         for (name, text) in [("moves.json", json), ("moves.md", self.markdown()?)] {
             let path = folder.join(name);

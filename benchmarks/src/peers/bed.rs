@@ -1,5 +1,4 @@
-//! Everything that one measurement needs, running: servers and, in front of them, the
-//! targets that were asked for.
+//! The benchmark fixture: the database servers, and the requested targets in front of them.
 
 use super::{
     data::{self, Sizes, TableSet},
@@ -13,32 +12,32 @@ use mysql_async::Conn;
 use shardline_tests::{Cluster, Server, folder::Folder, port::Port, process::Process, server, sql};
 use std::time::Duration;
 
-/// How long a proxy may take to end.
+/// Timeout for a proxy to shut down.
 const PROXY_END: Duration = Duration::from_secs(30);
 
-/// The targets that are started here, in the order in which they are measured.
+/// The targets that the fixture can start, in measurement order.
 pub const NAMES: &[&str] =
     &["direct", "relay", "haproxy", "shardline-1", "shardline-1-unix", "shardline-3", "spider-3"];
 
-/// Those that are measured unless a flag says otherwise.
+/// The default targets.
 pub const USUAL: &[&str] =
     &["direct", "relay", "haproxy", "shardline-1", "shardline-3", "spider-3"];
 
-/// The running processes. They end with it.
+/// The running processes, which are stopped when this value is dropped.
 #[derive(Debug)]
 pub struct Bed {
-    /// What is measured, in order.
+    /// The targets, in measurement order.
     pub targets: Vec<Target>,
     _relay: Option<Relay>,
     _haproxy: Option<HaProxy>,
     clusters: Vec<Cluster>,
-    /// The servers of Spider, when no cluster has them.
+    /// Spider's backend servers, when no three-shard cluster provides them.
     plain_shards: Vec<Server>,
     spider: Option<Server>,
     server: Option<Server>,
 }
 
-/// The relay, as a process of its own.
+/// The TCP relay, running as a separate process.
 #[derive(Debug)]
 struct Relay {
     process: Process,
@@ -49,7 +48,7 @@ struct Relay {
 impl Relay {
     async fn start(server_port: u16) -> Result<Self> {
         let (folder, port) = (Folder::new()?, Port::take()?);
-        let this = std::env::current_exe().context("finding this program's own path")?;
+        let this = std::env::current_exe().context("locating the current executable")?;
         let arguments = vec![
             "relay".into(),
             format!("--listen=127.0.0.1:{}", port.number()).into(),
@@ -63,13 +62,13 @@ impl Relay {
 }
 
 impl Bed {
-    /// Starts what the wanted targets need.
+    /// Starts the processes that the `wanted` targets need.
     ///
     /// # Errors
     /// A target is unknown, or a process does not start.
     pub async fn start(wanted: &[String]) -> Result<Self> {
         for name in wanted {
-            ensure!(NAMES.contains(&name.as_str()), "no target {name}: there are {NAMES:?}");
+            ensure!(NAMES.contains(&name.as_str()), "unknown target {name}; available: {NAMES:?}");
         }
         let wants = |name: &str| wanted.iter().any(|wanted| wanted == name);
         let mut bed = Self {
@@ -81,12 +80,12 @@ impl Bed {
             spider: None,
             server: None,
         };
-        // The one server that everything with one server shares is a shard's, so that all
-        // find the same state of the same process.
+        // The single-server targets share the shard of shardline-1, so that all of them measure the
+        // same process in the same state.
         let mut one = None;
         if wants("shardline-1") {
             let cluster = servers::cluster(1, false).await?;
-            let shard = cluster.shards.first().context("a shard")?;
+            let shard = cluster.shards.first().context("the cluster has no shard")?;
             one = Some((shard.port(), shard.process()?.pid()?));
             let target = bed.add_cluster("shardline-1", cluster)?;
             bed.targets.push(target);
@@ -143,7 +142,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Spider over the servers of the cluster with three shards, if there is one.
+    /// Starts Spider, reusing the servers of the three-shard cluster if there is one.
     async fn start_spider(&mut self) -> Result<Target> {
         spider::check_installed()?;
         let ports: Vec<u16> = self.spider_shards().iter().map(Server::port).collect();
@@ -169,14 +168,14 @@ impl Bed {
         cluster.map_or(&self.plain_shards, |cluster| &cluster.shards)
     }
 
-    /// Adds a peer that others have started.
+    /// Adds an externally started peer.
     pub fn add_foreign(&mut self, peer: &Foreign, user: &str, password: &str) {
         let target = peer.target(self.targets.len(), user, password);
         self.targets.push(target);
     }
 
     fn add_cluster(&mut self, name: &str, cluster: Cluster) -> Result<Target> {
-        let proxy = cluster.proxies.first().context("a proxy")?;
+        let proxy = cluster.proxies.first().context("the cluster has no proxy")?;
         let servers = cluster.shards.iter().map(|shard| shard.process()?.pid());
         let target = Target {
             name: name.to_owned(),
@@ -193,10 +192,10 @@ impl Bed {
         Ok(target)
     }
 
-    /// Makes and fills a set of tables on every target.
+    /// Creates and populates a set of tables on every target.
     ///
     /// # Errors
-    /// A target refuses a statement.
+    /// A target rejects a statement.
     pub async fn load(&self, set: TableSet, sizes: Sizes) -> Result<()> {
         let mut loaded: Vec<Tables> = Vec::new();
         for target in &self.targets {
@@ -207,13 +206,13 @@ impl Bed {
             if target.tables == Tables::Spider {
                 let nothing = Sizes { table: 0, scatter: 0 };
                 for shard in self.spider_shards() {
-                    let shard = plain("a server under Spider", shard.port(), None, 0);
+                    let shard = plain("Spider backend", shard.port(), None, 0);
                     data::load(&shard, &target.database, set, nothing).await?;
                 }
             }
             data::load(target, &target.database, set, sizes)
                 .await
-                .with_context(|| format!("making tables on {}", target.name))?;
+                .with_context(|| format!("creating tables on {}", target.name))?;
         }
         Ok(())
     }
@@ -227,18 +226,18 @@ impl Bed {
         Ok(conn.disconnect().await?)
     }
 
-    /// Starts the proxy of a Shardline target anew, with the memory of a fresh process.
+    /// Restarts the proxy of a Shardline target, to reset its memory usage.
     ///
     /// # Errors
-    /// The target has no such proxy, or it does not start.
+    /// The target has no Shardline proxy, or the proxy does not start.
     pub async fn restart_proxy(&mut self, name: &str) -> Result<()> {
         let target = self.targets.iter_mut().find(|target| target.name == name);
-        let target = target.with_context(|| format!("no target {name}"))?;
+        let target = target.with_context(|| format!("unknown target {name}"))?;
         let Tables::Shardline(number) = target.tables else {
-            bail!("{name} has no proxy of Shardline's");
+            bail!("{name} is not a Shardline target");
         };
         let cluster = &mut self.clusters[number];
-        let proxy = cluster.proxies.first_mut().context("a proxy")?;
+        let proxy = cluster.proxies.first_mut().context("the cluster has no proxy")?;
         proxy.process.terminate(PROXY_END).await?;
         proxy.restart().await?;
         target.proxy = Some(proxy.process.pid()?);
@@ -248,7 +247,7 @@ impl Bed {
     /// Prepares a target for runs on a set of tables.
     ///
     /// # Errors
-    /// The target refuses.
+    /// The target rejects a statement.
     pub async fn prepare(&self, target: &Target, set: TableSet) -> Result<()> {
         if target.tables == Tables::Spider {
             spider::set_parallel(&target.options(), set == TableSet::Scatter).await?;

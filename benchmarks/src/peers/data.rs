@@ -1,4 +1,4 @@
-//! The tables that all targets have, with the same rows everywhere.
+//! The benchmark tables, which have identical rows on every target.
 
 use super::target::{Tables, Target};
 use crate::random::Random;
@@ -7,38 +7,37 @@ use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::sql;
 use std::fmt::Write as _;
 
-/// Rows of one INSERT.
+/// Rows per INSERT.
 const INSERT_ROWS: u32 = 1_000;
-/// Tables `sbtest1` ..., as sysbench counts them.
+/// Number of `sbtest` tables (sysbench's `--tables`).
 pub const TABLES: u32 = 4;
-/// Rows of one customer in `ledger1`.
+/// Rows per customer in `ledger1`.
 pub const CUSTOMER_ROWS: u32 = 100;
-/// Different values of `g` in `scatter1`.
+/// Number of distinct values of `g` in `scatter1`.
 const GROUPS: u64 = 100;
 
 /// A group of tables that workloads need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TableSet {
-    /// `sbtest1` ... with rows, as sysbench makes them, spread by `id`.
+    /// `sbtest1` ..., populated as sysbench does, sharded by `id`.
     Sbtest,
-    /// `sbtest1` ... without rows, in a database of their own; emptied before each run.
+    /// Empty `sbtest1` ... in a separate database; truncated before each run.
     Empty,
-    /// `ledger1`: rows of customers, spread by `customer`.
+    /// `ledger1`: per-customer rows, sharded by `customer`.
     Ledger,
-    /// `scatter1`: for statements over all rows, spread by `id`.
+    /// `scatter1`: for full scans, sharded by `id`.
     Scatter,
 }
 
-/// A table with its database.
+/// A qualified table name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableName {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub name: String,
 }
 
-/// A table of a set.
 struct Table {
     name: TableName,
     columns: String,
@@ -47,7 +46,7 @@ struct Table {
     row: fn(u32, u32, &mut Random, &mut String),
 }
 
-/// How many rows the tables have.
+/// Row counts of the tables.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     /// Rows of each `sbtest` table and of `ledger1`.
@@ -56,7 +55,7 @@ pub struct Sizes {
     pub scatter: u32,
 }
 
-/// Name of the database of a set, for a target whose own database is `database`.
+/// Returns the database that holds `set` on a target whose main database is `database`.
 pub fn database_of(set: TableSet, database: &str) -> String {
     match set {
         TableSet::Empty => format!("{database}_empty"),
@@ -103,10 +102,10 @@ fn tables(set: TableSet, database: &str, sizes: Sizes) -> Vec<Table> {
     }
 }
 
-/// Makes and fills the tables of a set through a target.
+/// Creates and populates the tables of a set through a target.
 ///
 /// # Errors
-/// A statement is refused.
+/// The target rejects a statement.
 pub async fn load(target: &Target, database: &str, set: TableSet, sizes: Sizes) -> Result<()> {
     let mut conn = Conn::new(target.options()).await.context("connecting")?;
     let create = format!("CREATE DATABASE IF NOT EXISTS {}", database_of(set, database));
@@ -114,7 +113,7 @@ pub async fn load(target: &Target, database: &str, set: TableSet, sizes: Sizes) 
     for table in tables(set, database, sizes) {
         let name = format!("{}.{}", table.name.database, table.name.name);
         if let Tables::Foreign(_) = target.tables {
-            // Of an earlier run.
+            // Drop the table left by an earlier run.
             sql::run(&mut conn, &[&format!("DROP TABLE IF EXISTS {name}")]).await?;
         }
         let end = target.tables.suffix(&table.name, table.key);
@@ -130,7 +129,7 @@ pub async fn load(target: &Target, database: &str, set: TableSet, sizes: Sizes) 
                 }
                 (table.row)(number, table.rows, &mut random, &mut text);
             }
-            conn.query_drop(text).await.with_context(|| format!("filling {name}"))?;
+            conn.query_drop(text).await.with_context(|| format!("populating {name}"))?;
             first = end;
         }
     }
@@ -161,7 +160,7 @@ fn push(text: &mut String, arguments: std::fmt::Arguments<'_>) {
     let _ = text.write_fmt(arguments);
 }
 
-/// Two text columns of ten and of five groups of eleven digits, as sysbench fills them.
+/// Appends two string values of 10 and 5 groups of 11 digits, as sysbench generates them.
 fn texts(random: &mut Random, text: &mut String) {
     for (groups, end) in [(10, "','"), (5, "')")] {
         random.digits(groups, text);

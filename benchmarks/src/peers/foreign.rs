@@ -1,17 +1,17 @@
-//! A peer that others have started, known by its address: `name=host:port`.
+//! An externally started peer, specified as `name=host:port`.
 
 use super::target::{Tables, Target};
 use anyhow::{Context, Result, ensure};
 use std::{fs, net::ToSocketAddrs, path::Path, str::FromStr};
 
-/// A peer as a flag names it.
+/// The parsed value of `--peer`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
-    /// Its name in the results.
+    /// Name used in the results.
     pub name: String,
-    /// Its host.
+    /// Host name or IP address.
     pub host: String,
-    /// Its port.
+    /// TCP port.
     pub port: u16,
 }
 
@@ -19,16 +19,16 @@ impl FromStr for Foreign {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let (name, address) = text.split_once('=').context("a peer is name=host:port")?;
-        let (host, port) = address.rsplit_once(':').context("a peer is name=host:port")?;
-        ensure!(!name.is_empty() && !host.is_empty(), "a peer is name=host:port");
-        let port = port.parse().context("the peer's port")?;
+        let (name, address) = text.split_once('=').context("expected name=host:port")?;
+        let (host, port) = address.rsplit_once(':').context("expected name=host:port")?;
+        ensure!(!name.is_empty() && !host.is_empty(), "expected name=host:port");
+        let port = port.parse().context("invalid port number")?;
         Ok(Self { name: name.to_owned(), host: host.to_owned(), port })
     }
 }
 
 impl Foreign {
-    /// The target. Its process is found if it listens on this machine and may be looked at.
+    /// Builds the target. Finds its process id if it is local and visible in `/proc`.
     pub fn target(&self, number: usize, user: &str, password: &str) -> Target {
         Target {
             name: self.name.clone(),

@@ -1,4 +1,4 @@
-//! HAProxy in TCP mode in front of one server, as a user would set it up.
+//! HAProxy in TCP mode in front of one server, with a typical configuration.
 
 use super::program;
 use anyhow::{Context, Result};
@@ -8,18 +8,17 @@ use std::fs;
 /// A running HAProxy.
 #[derive(Debug)]
 pub struct HaProxy {
-    /// The process.
+    /// The `haproxy` process.
     pub process: Process,
     port: Port,
     _folder: Folder,
 }
 
 impl HaProxy {
-    /// Starts it on a port of its own, with as many threads as there are processors (its
-    /// default too).
+    /// Starts HAProxy on a free port, with one thread per CPU (also its default).
     ///
     /// # Errors
-    /// It is not installed or does not start.
+    /// HAProxy is not installed or does not start.
     pub async fn start(server_port: u16) -> Result<Self> {
         let haproxy = program::find("haproxy", "haproxy")?;
         let (folder, port) = (Folder::new()?, Port::take()?);
@@ -40,7 +39,7 @@ impl HaProxy {
         Ok(Self { process, port, _folder: folder })
     }
 
-    /// Where clients connect.
+    /// Returns the client port.
     pub fn port(&self) -> u16 {
         self.port.number()
     }

@@ -1,30 +1,30 @@
-//! What processes have cost: processor time and memory, from `/proc`.
+//! Reads the CPU time and memory usage of processes from `/proc`.
 
 use anyhow::{Context, Result};
 use std::fs;
 
-/// Processor time of a process since its start, user and system, in microseconds. Threads
-/// that have ended are in it; the kernel's clock ticks (mostly 10 ms) are its grain.
+/// Returns the user plus system CPU time of a process, in microseconds, including threads that have
+/// exited. The resolution is one kernel tick (usually 10 ms).
 ///
 /// # Errors
-/// The process has ended.
+/// The process has exited.
 pub fn used_us(pid: u32) -> Result<u64> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
-    let ticks = ticks(&text).with_context(|| format!("understanding {path}"))?;
+    let ticks = ticks(&text).with_context(|| format!("parsing {path}"))?;
     Ok(ticks * 1_000_000 / rustix::param::clock_ticks_per_second())
 }
 
-/// The sum over several processes.
+/// Returns the total CPU time of several processes, in microseconds.
 ///
 /// # Errors
-/// One of them has ended.
+/// One of the processes has exited.
 pub fn used_together_us(pids: &[u32]) -> Result<u64> {
     pids.iter().map(|pid| used_us(*pid)).sum()
 }
 
-/// `utime` and `stime` of a line of `/proc/PID/stat`: fields 14 and 15 (proc(5)). The
-/// second field, the name, may hold spaces and brackets.
+/// Sums `utime` and `stime`, fields 14 and 15 of `/proc/PID/stat` (proc(5)). The second field, the
+/// process name, may contain spaces and parentheses.
 fn ticks(line: &str) -> Option<u64> {
     let (_, rest) = line.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -33,18 +33,18 @@ fn ticks(line: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// Memory that a process has in RAM, in KiB, now.
+/// Returns the current resident memory of a process, in KiB.
 ///
 /// # Errors
-/// The process has ended.
+/// The process has exited.
 pub fn resident_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmRSS:")
 }
 
-/// The most memory that a process ever had in RAM, in KiB.
+/// Returns the peak resident memory of a process, in KiB.
 ///
 /// # Errors
-/// The process has ended.
+/// The process has exited.
 pub fn resident_peak_kib(pid: u32) -> Result<u64> {
     status_kib(pid, "VmHWM:")
 }

@@ -1,4 +1,4 @@
-//! The programs that a measurement needs, and waiting for them.
+//! Locates the external binaries that benchmarks need, and waits for them to start.
 
 use anyhow::{Context, Result, bail};
 use shardline_tests::{process::Process, wait};
@@ -6,10 +6,10 @@ use std::{net::TcpStream, path::PathBuf, process::Command, time::Duration};
 
 const READY: Duration = Duration::from_secs(10);
 
-/// A program of a Debian package.
+/// Finds the binary `program`, which the Debian `package` provides.
 ///
 /// # Errors
-/// It is not installed; the error names the package.
+/// The binary is not installed; the error names the package.
 pub fn find(program: &str, package: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/bin".into()]);
@@ -22,10 +22,10 @@ pub fn find(program: &str, package: &str) -> Result<PathBuf> {
     bail!("{program} is not installed: apt-get install {package}")
 }
 
-/// The first line that a program prints about its version.
+/// Returns the first line of a binary's version output.
 ///
 /// # Errors
-/// It is not installed or cannot be run.
+/// The binary is not installed or cannot be run.
 pub fn version(program: &str, package: &str, flag: &str) -> Result<String> {
     let output = Command::new(find(program, package)?)
         .arg(flag)
@@ -35,10 +35,10 @@ pub fn version(program: &str, package: &str, flag: &str) -> Result<String> {
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())
 }
 
-/// Waits until a process takes connections on a port.
+/// Waits until a process accepts connections on a port.
 ///
 /// # Errors
-/// It has ended, or takes too long.
+/// The process exits, or the wait times out.
 pub async fn wait_listening(process: &mut Process, port: u16) -> Result<()> {
     wait::until("the port is open", READY, || {
         let alive = process.check_running();

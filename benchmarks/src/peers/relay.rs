@@ -1,9 +1,8 @@
-//! The floor: a TCP relay that does nothing but what every proxy must do. One thread, one
-//! epoll, one read and one write for each message.
+//! A minimal TCP relay: the lower bound for the overhead of any proxy. It uses one thread, one
+//! epoll instance, and one read and one write per message.
 //!
-//! Readiness is level-triggered, so that a read that did not fill the buffer needs no
-//! second one to learn that nothing is left. Interest in writing is asked for only while
-//! the other side's socket is full.
+//! Readiness is level-triggered, so a short read needs no second read to detect that the socket is
+//! drained. Write interest is registered only while the destination socket is full.
 
 use anyhow::{Context, Result};
 use rustix::{
@@ -16,34 +15,33 @@ use std::{
     net::{SocketAddr, TcpListener, TcpStream},
 };
 
-/// Bytes moved at once.
+/// Size of the read buffer, in bytes.
 const BUFFER_BYTES: usize = 64 * 1024;
-/// Events taken at once.
+/// Maximum number of events per `epoll_wait` call.
 const EVENTS_MAX: usize = 512;
-/// Connections at once; more are closed when they come.
+/// Maximum number of connections; further ones are closed on accept.
 const CONNECTIONS_MAX: usize = 16_384;
-/// The token of the listening socket. Connections have theirs from 0 on.
+/// The epoll token of the listening socket. Connection tokens start at 0.
 const LISTENER: u64 = u64::MAX;
 
-/// Where the relay listens and where it leads.
+/// Options of the TCP relay
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Where clients connect
+    /// Address to listen on
     #[arg(long)]
     listen: SocketAddr,
-    /// Where they are led to
+    /// Address to forward connections to
     #[arg(long)]
     to: SocketAddr,
 }
 
-/// One direction's reader and what it could not write yet to the other side.
+/// One socket of a pair, with its pending output.
 struct Side {
     socket: TcpStream,
     /// Read from the other side, not yet written to this one.
     unwritten: Vec<u8>,
 }
 
-/// A client and its server.
 struct Pair {
     sides: [Side; 2],
 }
@@ -56,23 +54,23 @@ struct Relay {
     buffer: Vec<u8>,
 }
 
-/// What is left of a pair after an event.
+/// Whether a pair stays open after an event.
 #[derive(PartialEq, Eq)]
 enum Fate {
     Goes,
     Ends,
 }
 
-/// Relays until the process is ended.
+/// Relays connections until the process is killed.
 ///
 /// # Errors
-/// The listening socket or epoll cannot be made.
+/// The listening socket or the epoll instance cannot be created.
 pub fn run(args: Args) -> Result<()> {
     let listener = TcpListener::bind(args.listen).context("listening")?;
     listener.set_nonblocking(true).context("making the listener non-blocking")?;
-    let epoll = epoll::create(CreateFlags::CLOEXEC).context("making an epoll")?;
+    let epoll = epoll::create(CreateFlags::CLOEXEC).context("creating the epoll instance")?;
     epoll::add(&epoll, &listener, EventData::new_u64(LISTENER), EventFlags::IN)
-        .context("watching the listener")?;
+        .context("registering the listener with epoll")?;
     let buffer = vec![0; BUFFER_BYTES];
     let mut relay = Relay { epoll, to: args.to, pairs: Vec::new(), free: Vec::new(), buffer };
     let mut events: Vec<Event> = Vec::with_capacity(EVENTS_MAX);
@@ -89,7 +87,7 @@ pub fn run(args: Args) -> Result<()> {
                 token => relay.serve(token, event.flags, &mut ended),
             }
         }
-        // A place is given away only after the events of this turn, which may still name it.
+        // Reuse an index only after this batch of events, which may still refer to it.
         relay.free.append(&mut ended);
         if accepts {
             relay.accept(&listener);
@@ -100,7 +98,7 @@ pub fn run(args: Args) -> Result<()> {
 impl Relay {
     fn accept(&mut self, listener: &TcpListener) {
         while let Ok((client, _)) = listener.accept() {
-            // A connection that cannot be led on is closed, as the client will see.
+            // A connection that cannot be forwarded is closed.
             if let Err(error) = self.open(client) {
                 eprintln!("relay: {error:#}");
             }
@@ -133,7 +131,8 @@ impl Relay {
             socket.set_nonblocking(true).context("making a socket non-blocking")?;
             socket.set_nodelay(true).context("setting TCP_NODELAY")?;
             let token = EventData::new_u64((place * 2 + side) as u64);
-            epoll::add(&self.epoll, socket, token, EventFlags::IN).context("watching a socket")?;
+            epoll::add(&self.epoll, socket, token, EventFlags::IN)
+                .context("registering a socket")?;
         }
         Ok(Pair { sides: sockets.map(|socket| Side { socket, unwritten: Vec::new() }) })
     }
@@ -153,7 +152,7 @@ impl Relay {
             fate = pair.move_on(&self.epoll, place, side, &mut self.buffer);
         }
         if fate == Fate::Ends {
-            // Closing the sockets ends their watches too.
+            // Closing the sockets also removes them from epoll.
             self.pairs[place] = None;
             ended.push(place);
         }
@@ -165,7 +164,7 @@ impl Pair {
     fn move_on(&mut self, epoll: &OwnedFd, place: usize, side: usize, buffer: &mut [u8]) -> Fate {
         let other = 1 - side;
         if !self.sides[other].unwritten.is_empty() {
-            // Not asked to read now; an error or a hang-up comes unasked.
+            // Read interest is off, so this event is an error or a hang-up.
             return Fate::Ends;
         }
         let length = match self.sides[side].socket.read(buffer) {
@@ -186,7 +185,7 @@ impl Pair {
         Fate::Goes
     }
 
-    /// Writes what the socket of `side` had no room for.
+    /// Writes the pending output of `side`.
     fn write_rest(&mut self, epoll: &OwnedFd, place: usize, side: usize) -> Fate {
         let Side { socket, unwritten } = &mut self.sides[side];
         match socket.write(unwritten) {
@@ -197,7 +196,7 @@ impl Pair {
         if unwritten.is_empty() { self.watch_again(epoll, place) } else { Fate::Goes }
     }
 
-    /// A side is read while the other has nothing unwritten, and written while it has.
+    /// Polls a side for reads while its peer has no pending output, for writes while it has any.
     fn watch_again(&self, epoll: &OwnedFd, place: usize) -> Fate {
         for side in 0..2 {
             let mut flags = EventFlags::empty();

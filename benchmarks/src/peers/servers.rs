@@ -1,15 +1,15 @@
-//! How the servers of a measurement run: all alike, with room for the tables, and with
-//! commits that do not wait for the disk, so that processors are measured.
+//! Settings shared by all benchmark servers. The tables fit in memory and commits do not wait for
+//! the disk, so the benchmarks are CPU-bound.
 
 use anyhow::Result;
 use shardline_local::settings::ServerTuning;
 use shardline_tests::{Cluster, ClusterConfig, cluster::Links};
 
-/// InnoDB's cache of each server: all tables of two targets fit.
+/// InnoDB buffer pool size per server; it holds all tables of two targets.
 const CACHE_MIB: u32 = 1_024;
-/// Connections that each server takes: the most clients of a cell, and pools.
+/// Connection limit per server: enough for the highest client count plus the pools.
 const CONNECTIONS_MAX: u32 = 2_000;
-/// Clients that a proxy takes.
+/// Session limit of a proxy.
 const SESSIONS_MAX: u32 = 12_000;
 
 /// The settings of every server.
@@ -18,7 +18,7 @@ pub fn tuning() -> ServerTuning {
         "--innodb-flush-log-at-trx-commit=2",
         "--sync-binlog=0",
         "--innodb-log-file-size=512M",
-        // 512 clients with the statements of read/write transactions on four tables.
+        // Enough for 512 clients running read/write transactions on four tables.
         "--max-prepared-stmt-count=1000000",
         "--table-open-cache=8000",
         "--thread-cache-size=1000",
@@ -31,7 +31,7 @@ pub fn tuning() -> ServerTuning {
     }
 }
 
-/// A cluster of such servers with one metadata node and one proxy.
+/// Starts a cluster of tuned servers with one metadata node and one proxy.
 ///
 /// # Errors
 /// A process does not start.

@@ -1,5 +1,5 @@
-//! A MariaDB server with the Spider engine over three servers, tuned fairly: its
-//! connections to them stay open, and nothing is sent that a statement does not need.
+//! A MariaDB server with the Spider engine and three backends, tuned for a fair comparison: backend
+//! connections stay open, and unnecessary session synchronization is off.
 
 use super::{data::TableName, program, servers};
 use anyhow::{Context, Result, ensure};
@@ -7,10 +7,10 @@ use mysql_async::Conn;
 use shardline_tests::{Server, server, sql, wait};
 use std::{fmt::Write as _, time::Duration};
 
-/// Servers under it.
+/// Number of backend servers.
 pub const SERVERS: usize = 3;
 
-/// How long the engine may take to be there.
+/// Timeout for the Spider engine to become available.
 const READY: Duration = Duration::from_secs(30);
 
 const OPTIONS: &[&str] = &[
@@ -22,22 +22,22 @@ const OPTIONS: &[&str] = &[
     "--loose-spider-semi-trx=0",
 ];
 
-/// Starts it over these ports.
+/// Starts Spider with the backends that listen on `ports`.
 ///
 /// # Errors
 /// The plugin is not installed, or a server does not start.
 pub async fn start(ports: &[u16]) -> Result<Server> {
-    ensure!(ports.len() == SERVERS, "Spider is measured over {SERVERS} servers");
+    ensure!(ports.len() == SERVERS, "Spider needs exactly {SERVERS} backend servers");
     let mut tuning = servers::tuning();
     tuning.options.extend(OPTIONS.iter().map(|option| (*option).to_owned()));
     let spider = Server::start_with(tuning, 99).await?;
-    // The engine makes its own tables after the server has begun to answer.
+    // The engine creates its system tables after the server starts accepting queries.
     wait::until("the Spider engine", READY, || async {
         let mut conn = spider.connect().await?;
         let engines = "SELECT COUNT(*) FROM information_schema.engines WHERE engine = 'SPIDER'";
         let found = sql::value(&mut conn, engines).await?;
         conn.disconnect().await?;
-        ensure!(found == "1", "no such engine: apt-get install mariadb-plugin-spider");
+        ensure!(found == "1", "Spider is missing: apt-get install mariadb-plugin-spider");
         Ok(())
     })
     .await?;
@@ -58,7 +58,7 @@ pub async fn start(ports: &[u16]) -> Result<Server> {
     Ok(spider)
 }
 
-/// The end of CREATE TABLE for a table with a partition on each server.
+/// Returns the CREATE TABLE suffix that puts one partition on each backend.
 pub(super) fn suffix(table: &TableName, key: &str) -> String {
     let mut text = format!("ENGINE=SPIDER PARTITION BY KEY ({key}) (");
     for number in 1..=SERVERS {
@@ -74,11 +74,11 @@ pub(super) fn suffix(table: &TableName, key: &str) -> String {
     text + ")"
 }
 
-/// Reads from all servers at once, or not: threads for that cost statements of one server
-/// something, so new sessions get them only when statements are over all rows.
+/// Turns parallel backend reads on or off for new sessions. Their threads slow down single-server
+/// statements, so only the full-scan workloads use them.
 ///
 /// # Errors
-/// The server refuses.
+/// The server rejects the setting.
 pub async fn set_parallel(options: &mysql_async::Opts, parallel: bool) -> Result<()> {
     let mut conn = Conn::new(options.clone()).await.context("connecting to Spider")?;
     let mode = if parallel { 3 } else { 0 };
@@ -86,10 +86,10 @@ pub async fn set_parallel(options: &mysql_async::Opts, parallel: bool) -> Result
     Ok(conn.disconnect().await?)
 }
 
-/// An error that says what to install when Spider is not there.
+/// Checks that the Spider plugin is installed.
 ///
 /// # Errors
-/// It is not installed.
+/// The plugin is missing; the error names the package to install.
 pub fn check_installed() -> Result<()> {
     let plugin = "ha_spider.so";
     let folders = ["/usr/lib/mysql/plugin", "/usr/lib/x86_64-linux-gnu/mariadb/plugin"];

@@ -1,47 +1,47 @@
-//! One thing that clients connect to.
+//! A benchmark target: an endpoint that clients connect to.
 
 use super::data::TableName;
 use anyhow::{Context, Result};
 use mysql_async::{Opts, OptsBuilder};
 
-/// What clients connect to, and the processes behind it.
+/// A client endpoint and the processes behind it.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its name in the results.
+    /// Name used in the results.
     pub name: String,
-    /// Where clients connect.
+    /// Host name or IP address.
     pub host: String,
-    /// Its port.
+    /// TCP port.
     pub port: u16,
-    /// Who the clients are.
+    /// Client user name.
     pub user: String,
-    /// Their password.
+    /// Client password; empty for none.
     pub password: String,
     /// The database that holds its tables.
     pub database: String,
-    /// The process between clients and servers, if there is one here.
+    /// Process id of the proxy, if there is a local one.
     pub proxy: Option<u32>,
-    /// The servers behind it.
+    /// Process ids of the database servers.
     pub servers: Vec<u32>,
-    /// Which tables are its own; targets of one value share theirs.
+    /// Identifies the target's tables; targets with equal values share them.
     pub tables: Tables,
 }
 
-/// How a target's tables are made.
+/// How a target's tables are created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tables {
-    /// Plain ones on one server.
+    /// Ordinary tables on one server.
     Plain,
-    /// Shardline's, with its sharding clause; the number keeps clusters apart.
+    /// Sharded tables, in the Shardline cluster with this index.
     Shardline(usize),
-    /// Spider's, over tables on the servers behind it.
+    /// Spider tables, backed by tables on its backend servers.
     Spider,
-    /// Plain ones, made through a peer that others have started; by its number.
+    /// Ordinary tables, created through the external peer with this index.
     Foreign(usize),
 }
 
 impl Tables {
-    /// What stands behind the columns of a CREATE TABLE for a table spread by `key`.
+    /// Returns the text after the column list of CREATE TABLE, for the shard key `key`.
     pub fn suffix(self, table: &TableName, key: &str) -> String {
         match self {
             Self::Plain | Self::Foreign(_) => String::new(),
@@ -52,15 +52,15 @@ impl Tables {
 }
 
 impl Target {
-    /// The process between clients and servers.
+    /// Returns the process id of the proxy.
     ///
     /// # Errors
-    /// There is none here.
+    /// The target has no local proxy.
     pub fn proxy_pid(&self) -> Result<u32> {
-        self.proxy.with_context(|| format!("{} has no proxy here", self.name))
+        self.proxy.with_context(|| format!("{} has no local proxy process", self.name))
     }
 
-    /// Options of a connection to it, without a database.
+    /// Returns connection options without a default database.
     pub fn options(&self) -> Opts {
         OptsBuilder::default()
             .ip_or_hostname(self.host.clone())

@@ -1,48 +1,48 @@
-//! sysbench as a client: runs a script for a while and reads what it reports each second.
+//! Runs a sysbench script for a fixed time and parses its per-second reports.
 
 use anyhow::{Context, Result, bail, ensure};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// One run of a script.
+/// The parameters of a sysbench run.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     /// The proxy's port.
     pub(super) port: u16,
-    /// The database.
+    /// Default database of the connections.
     pub(super) database: String,
     /// A built-in script's name or a script's path.
     pub(super) script: String,
-    /// More options of the script.
+    /// Additional script options.
     pub(super) options: Vec<String>,
 }
 
-/// What a run did, whole and by seconds.
+/// The statement counts of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Work {
-    /// Statements in all.
+    /// Total number of statements.
     pub(super) queries: u64,
     /// Statements per second, one value for each second.
     pub(super) per_second: Vec<f64>,
 }
 
 impl Work {
-    /// The mean rate without the first seconds.
+    /// Returns the mean rate, excluding the first `seconds`.
     pub(super) fn rate_after(&self, seconds: usize) -> Result<f64> {
         let rates = self.per_second.get(seconds..).unwrap_or_default();
-        ensure!(!rates.is_empty(), "sysbench reported {} seconds only", self.per_second.len());
+        ensure!(!rates.is_empty(), "sysbench reported only {} seconds", self.per_second.len());
         Ok(rates.iter().sum::<f64>() / rates.len() as f64)
     }
 }
 
 impl Client {
-    /// Runs the script with so many clients.
+    /// Runs the script with `clients` concurrent clients.
     pub(super) async fn run(&self, clients: usize, seconds: u64) -> Result<Work> {
         let text = self.sysbench("run", clients, seconds).await?;
-        parse(&text).with_context(|| format!("understanding sysbench's report:\n{text}"))
+        parse(&text).with_context(|| format!("parsing sysbench's report:\n{text}"))
     }
 
-    /// The script's own preparation, tables and rows, by so many clients.
+    /// Runs the script's `prepare` command, which creates and populates its tables.
     pub(super) async fn prepare(&self, clients: usize) -> Result<()> {
         self.sysbench("prepare", clients, 0).await.map(|_| ())
     }
@@ -71,7 +71,7 @@ impl Client {
     }
 }
 
-/// Reads `[ 3s ] thds: 8 tps: 1.00 qps: 726.10 (...)` and the total under `queries:`.
+/// Parses `[ 3s ] thds: 8 tps: 1.00 qps: 726.10 (...)` lines and the `queries:` total.
 fn parse(text: &str) -> Option<Work> {
     let mut work = Work::default();
     for line in text.lines().map(str::trim) {

@@ -1,6 +1,5 @@
-//! Processor time of the proxy for a point select against the number of shards, of tables
-//! and of statement shapes. Each size has a proxy of its own over the same servers, so
-//! that sizes can be measured in turn.
+//! Measures proxy CPU time per point select by number of shards, tables and statement shapes. Each
+//! size has its own proxy on the same servers, so the sizes can be measured interleaved.
 
 use super::{Effort, client::Client, front::Front, median};
 use anyhow::{Context, Result};
@@ -11,58 +10,57 @@ use std::fs;
 
 /// Clients of the proxy: enough to keep it busy, few enough for a small machine.
 const CLIENTS: usize = 16;
-/// Clients that create tables.
+/// Number of clients that create the tables.
 const CREATORS: usize = 4;
-/// Seconds before each measurement: connections are opened and plans made.
+/// Warm-up before each measurement, in seconds, to open connections and cache plans.
 const WARM_UP_S: u64 = 2;
-/// Sizes of the series over tables and plans. Making 10,000 takes longer than the rest, so what these cost is measured of
-/// the routing alone.
+/// Sizes of the table and plan series. Creating 10,000 tables is too slow, so that size is measured
+/// only for the router.
 const TABLES: [usize; 3] = [10, 100, 1_000];
 const PLANS: [usize; 4] = [10, 100, 1_000, 10_000];
-/// Sizes of the series over shards.
+/// Sizes of the shard series.
 const SHARDS: [usize; 4] = [1, 4, 16, 64];
-/// Shards of the other series.
+/// Number of shards in the table and plan series.
 const FEW_SHARDS: usize = 2;
 
 const SCRIPT: &str = include_str!("point.lua");
 
-/// What a query costs, by the size of something.
+/// Cost per query as one dimension grows.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct CostSeries {
-    /// What grows: shards, tables, plans.
+    /// The dimension: `shards`, `tables` or `plans`.
     pub(super) dimension: String,
     /// By size, ascending.
     pub(super) costs: Vec<Cost>,
 }
 
-/// What a query costs at one size.
+/// Cost per query at one size.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Cost {
     /// The number of shards, tables or plans.
     pub(super) size: usize,
-    /// Microseconds, the median.
+    /// Median cost per query, in microseconds.
     pub(super) cost_us: f64,
-    /// Microseconds of each repetition.
+    /// Cost per query in each repetition, in microseconds.
     pub(super) repetitions: Vec<f64>,
-    /// Queries per second, the median; None where no servers took part.
+    /// Median queries per second; `None` if no servers were involved.
     pub(super) per_second: Option<f64>,
 }
 
 impl CostSeries {
-    /// How many times the smallest size's cost this is.
+    /// Returns `cost` relative to the cost at the smallest size.
     pub(super) fn of_smallest(&self, cost: &Cost) -> f64 {
         self.costs.first().map_or(f64::NAN, |first| cost.cost_us / first.cost_us)
     }
 }
 
-/// One proxy and what its clients ask.
 struct Bench {
     size: usize,
     front: Front,
     client: Client,
 }
 
-/// Against the number of shards.
+/// Measures the cost by number of shards.
 pub(super) async fn against_shards(effort: Effort) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(SHARDS[SHARDS.len() - 1]).await?;
@@ -76,7 +74,7 @@ pub(super) async fn against_shards(effort: Effort) -> Result<CostSeries> {
     series
 }
 
-/// Against the number of tables, all of which are asked.
+/// Measures the cost by number of tables, all of which are queried.
 pub(super) async fn against_tables(effort: Effort) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(FEW_SHARDS).await?;
@@ -90,7 +88,7 @@ pub(super) async fn against_tables(effort: Effort) -> Result<CostSeries> {
     series
 }
 
-/// Against the number of statements that differ in more than their values.
+/// Measures the cost by number of distinct statement shapes.
 pub(super) async fn against_plans(effort: Effort) -> Result<CostSeries> {
     let (folder, script) = script()?;
     let servers = servers(FEW_SHARDS).await?;
@@ -111,8 +109,8 @@ fn script() -> Result<(Folder, String)> {
     Ok((folder, path.display().to_string()))
 }
 
-/// Small servers, so that 64 of them find room; with fast commits, since nothing is
-/// written while something is measured.
+/// Starts servers small enough for 64 to fit on one machine. Commits are not durable, because the
+/// measured workload is read-only.
 async fn servers(count: usize) -> Result<Vec<Server>> {
     let mut servers = Vec::new();
     for number in 1..=count {
@@ -136,7 +134,7 @@ async fn servers(count: usize) -> Result<Vec<Server>> {
     Ok(servers)
 }
 
-/// A proxy's database with so many tables of so many rows, asked in so many shapes.
+/// Creates `tables` tables of `rows` rows, and a client that uses `shapes` statement shapes.
 async fn bench(
     size: usize,
     front: Front,

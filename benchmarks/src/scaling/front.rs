@@ -1,6 +1,6 @@
-//! One metadata node and one proxy over the first servers of a row of them. Several such
-//! fronts share the servers, each with databases of its own, so that clusters of
-//! different sizes can be measured in turn without loading anything again.
+//! One metadata node and one proxy on a subset of the servers. Several such fronts share the
+//! servers, each with its own databases, so clusters of different sizes can be measured interleaved
+//! without reloading data.
 
 use crate::peers::processor;
 use anyhow::{Context, Result, ensure};
@@ -10,15 +10,15 @@ use shardline_tests::{
 };
 use std::{ffi::OsString, fs, path::Path, time::Duration};
 
-/// How long a process may take to be ready.
+/// Startup timeout of a process.
 const READY: Duration = Duration::from_secs(60);
 
-/// A running metadata node and proxy, which end with this value.
+/// A running metadata node and proxy, which are stopped when this value is dropped.
 #[derive(Debug)]
 pub(super) struct Front {
     name: String,
     shards: usize,
-    // The order of the fields is the order in which they end.
+    // Fields are dropped, and so stopped, in declaration order.
     proxy: Process,
     proxy_port: Port,
     _meta: Process,
@@ -27,8 +27,8 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Starts a cluster over all of `servers`. `name` becomes part of its databases' names;
-    /// `more` are further lines of its `cluster.yaml`.
+    /// Starts a cluster on `servers`. `name` is the prefix of its database names; `more` is
+    /// appended to its `cluster.yaml`.
     pub(super) async fn start(name: &str, servers: &[Server], more: &str) -> Result<Self> {
         let folder = Folder::new()?;
         let (meta_port, proxy_port) = (Port::take()?, Port::take()?);
@@ -93,22 +93,20 @@ impl Front {
         .await
     }
 
-    /// How many shards it has.
     pub(super) fn shards(&self) -> usize {
         self.shards
     }
 
-    /// The proxy's port.
     pub(super) fn port(&self) -> u16 {
         self.proxy_port.number()
     }
 
-    /// The name of one of its databases.
+    /// Returns the name of this front's database for `purpose`.
     pub(super) fn database(&self, purpose: &str) -> String {
         format!("{}_{purpose}", self.name)
     }
 
-    /// Creates one of its databases.
+    /// Creates the database for `purpose` and returns its name.
     pub(super) async fn create_database(&self, purpose: &str) -> Result<String> {
         let name = self.database(purpose);
         let mut connection = self.connect().await?;
@@ -117,12 +115,12 @@ impl Front {
         Ok(name)
     }
 
-    /// A client connection.
+    /// Opens a client connection to the proxy.
     pub(super) async fn connect(&self) -> Result<Conn> {
         sql::connect(up::client_options(self.port())).await
     }
 
-    /// The processor time that the proxy has used until now, in microseconds.
+    /// Returns the proxy's cumulative CPU time, in microseconds.
     pub(super) fn proxy_cpu_us(&self) -> Result<u64> {
         processor::used_us(self.proxy.pid()?)
     }
@@ -133,9 +131,9 @@ async fn start(name: &str, arguments: &[OsString], folder: &Path) -> Result<Proc
     Process::start(name, &process::shardline()?, arguments.to_vec(), Vec::new(), &log).await
 }
 
-/// A proxy that starts before the first catalog would greet nobody.
+/// Waits for the initial catalog, without which a proxy cannot greet clients.
 async fn wait_for_catalog(meta: &str, shards: usize) -> Result<()> {
-    wait::until("the first catalog", READY, || async {
+    wait::until("the initial catalog", READY, || async {
         let output = up::run_shardline(["status", "--meta", meta, "-o", "json"]).await?;
         let status: serde_json::Value = serde_json::from_slice(&output.stdout)?;
         let known = status["shards"].as_array().map_or(0, Vec::len);

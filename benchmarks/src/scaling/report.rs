@@ -1,5 +1,5 @@
-//! The results of all parts: `scaling.json`, which a later run of one part completes, and
-//! `scaling.md` and the plots, made of it.
+//! Scaling results: `scaling.json`, which a later run of a single part updates, and the
+//! `scaling.md` and plots generated from it.
 
 use super::{cost::CostSeries, writes::Growth};
 use crate::macro_run::{machine::Machine, plot::Bars};
@@ -7,42 +7,42 @@ use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use std::{fmt::Write, fs, io::ErrorKind, path::Path};
 
-/// What has been measured so far.
+/// The results of all parts measured so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Results {
-    /// Where the last part was measured.
+    /// The machine that the most recent part ran on.
     pub(super) machine: Option<Machine>,
-    /// Writes with slow syncs.
+    /// Write throughput with slow redo log syncs.
     pub(super) latency: Option<Growth>,
-    /// Writes with few bytes of redo per second.
+    /// Write throughput with limited redo log bandwidth.
     pub(super) bandwidth: Option<Growth>,
-    /// The router alone, by dimension.
+    /// Cost of the router alone, by dimension.
     pub(super) router: Vec<CostSeries>,
-    /// The proxy's process, by dimension.
+    /// Cost of the proxy process, by dimension.
     pub(super) proxy: Vec<CostSeries>,
 }
 
 impl Results {
-    /// What earlier runs have left in a folder.
+    /// Reads the results of earlier runs from a directory.
     pub(super) fn read(folder: &Path) -> Result<Self> {
         let path = folder.join("scaling.json");
         match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text)
-                .with_context(|| format!("{} is of another version: remove it", path.display())),
+                .with_context(|| format!("{} has another format: delete it", path.display())),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("reading {}", path.display())),
         }
     }
 
-    /// Replaces one series of the proxy's process.
+    /// Replaces the proxy series that has the same dimension.
     pub(super) fn set_proxy(&mut self, series: CostSeries) {
         self.proxy.retain(|old| old.dimension != series.dimension);
         self.proxy.push(series);
     }
 
-    /// Writes all forms into a folder.
+    /// Writes the JSON, Markdown and SVG files to a directory.
     pub(super) fn write(&self, folder: &Path) -> Result<()> {
-        fs::create_dir_all(folder).context("making the folder of results")?;
+        fs::create_dir_all(folder).context("creating the results directory")?;
         let json = serde_json::to_string_pretty(self).context("writing JSON")? + "\n";
         let mut files = vec![("scaling.json".to_owned(), json)];
         files.push(("scaling.md".to_owned(), self.markdown()));
@@ -54,19 +54,20 @@ impl Results {
         Ok(())
     }
 
-    /// The tables.
     pub(super) fn markdown(&self) -> String {
         let mut text = String::from("# Scaling\n");
         if let Some(machine) = &self.machine {
-            text +=
-                &format!("\nOne machine has client, proxy and servers: {}.\n", machine.sentence());
+            text += &format!(
+                "\nClient, proxy and servers share one machine: {}.\n",
+                machine.sentence()
+            );
         }
         for growth in self.latency.iter().chain(&self.bandwidth) {
             growth_table(&mut text, growth);
         }
         for (what, all) in [
             ("Routing alone, one thread: digest, plan-cache hit, binding", &self.router),
-            ("The proxy's process, 16 clients, point selects as text", &self.proxy),
+            ("Proxy process, 16 clients, point selects as text", &self.proxy),
         ] {
             for series in all {
                 cost_table(&mut text, what, series);
@@ -75,7 +76,7 @@ impl Results {
         text
     }
 
-    /// File names and pictures.
+    /// Returns the file name and SVG text of each plot.
     fn plots(&self) -> Vec<(String, String)> {
         let mut plots = Vec::new();
         for (name, growth) in [("latency", &self.latency), ("bandwidth", &self.bandwidth)] {
@@ -128,21 +129,21 @@ fn cost_bars(dimension: &str, router: Option<&CostSeries>, proxy: Option<&CostSe
         .iter()
         .map(|&size| (size.to_string(), all.iter().map(|series| cost(*series, size)).collect()));
     Bars {
-        title: format!("Processor time per query in us, against {dimension}"),
+        title: format!("CPU time per query in us, by number of {dimension}"),
         series: vec!["proxy process".to_owned(), "router alone".to_owned()],
         groups: groups.collect(),
     }
 }
 
-// Writing into a text cannot fail, so that what `writeln!` returns is dropped below.
+// Writing to a String cannot fail, so the results of `writeln!` are ignored below.
 
 fn growth_table(text: &mut String, growth: &Growth) {
     let _ = writeln!(text, "\n## Writes per second: {}\n", growth.method);
     let _ = writeln!(
         text,
-        "One proxy, medians of {} s runs. Growth is against one shard.\n\n\
-         | workload | shards | clients | writes/s | growth | proxy CPU/write, us | runs |\n\
-         |---|---|---|---|---|---|---|",
+        "One proxy; medians of {} s runs. Speedup is relative to one shard.\n\n| workload | \
+         shards | clients | writes/s | speedup | proxy CPU/write, us | runs \
+         |\n|---|---|---|---|---|---|---|",
         growth.seconds
     );
     for rate in &growth.rates {
@@ -164,7 +165,8 @@ fn growth_table(text: &mut String, growth: &Growth) {
 fn cost_table(text: &mut String, what: &str, series: &CostSeries) {
     let _ = writeln!(
         text,
-        "\n## {what}: against {}\n\n| {} | us per query | to the smallest | queries/s |\n|---|---|---|---|",
+        "\n## {what}: by number of {}\n\n| {} | us per query | relative to smallest | queries/s \
+         |\n|---|---|---|---|",
         series.dimension, series.dimension
     );
     for cost in &series.costs {
@@ -200,6 +202,6 @@ mod tests {
         let text = again.markdown();
         assert!(text.contains("| 64 | 12.000 | 1.20 | - |"), "{text}");
         assert_eq!(again.plots().len(), 2);
-        assert!(!text.contains("1.10") && text.contains("against plans"), "{text}");
+        assert!(!text.contains("1.10") && text.contains("by number of plans"), "{text}");
     }
 }

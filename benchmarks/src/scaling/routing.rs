@@ -1,5 +1,5 @@
-//! What routing alone costs, in this process and on one thread: the digest, a hit in the
-//! plan cache and the binding of a point select, against shards, tables and plans.
+//! Measures routing alone, in process and on one thread: digest, plan-cache hit and binding of a
+//! point select, by number of shards, tables and plans.
 
 use super::{
     cost::{Cost, CostSeries},
@@ -15,12 +15,11 @@ use shardline_router::{
 };
 use std::{hint::black_box, sync::Arc, time::Instant};
 
-/// Statements of one measurement.
+/// Statements per measurement.
 const STATEMENTS: usize = 1_000_000;
-/// Different texts at least, so that keys differ too.
+/// Minimum number of distinct SQL texts, so that the keys vary too.
 const TEXTS_MIN: usize = 1_000;
 
-/// What one catalog and one set of statements is.
 struct Case {
     size: usize,
     router: Router,
@@ -28,7 +27,7 @@ struct Case {
     texts: Vec<String>,
 }
 
-/// All three series, sizes in turn.
+/// Measures all three series, interleaving their sizes.
 pub(super) fn measure(repetitions: u64) -> Result<Vec<CostSeries>> {
     let sizes = [10, 100, 1_000, 10_000];
     Ok(vec![
@@ -54,7 +53,10 @@ fn series<const N: usize>(
     let costs = cases.iter().zip(samples).map(|(case, repetitions)| {
         let (size, cost_us) = (case.size, median(&repetitions));
         let cached = case.router.cached_plans();
-        eprintln!("{size} {dimension}: {:.0} ns of the router, {cached} plans", cost_us * 1e3);
+        eprintln!(
+            "{size} {dimension}: {:.0} ns per statement in the router, {cached} cached plans",
+            cost_us * 1e3
+        );
         Cost { size: case.size, cost_us, repetitions, per_second: None }
     });
     Ok(CostSeries { dimension: dimension.to_owned(), costs: costs.collect() })
@@ -69,12 +71,12 @@ impl Case {
         });
         let texts = texts.collect();
         let case = Self { size, router: Router::new(RouterConfig::default()), catalog, texts };
-        // Once for the plans, and once more for what the cache forgot meanwhile.
+        // The first pass fills the plan cache; the second restores evicted plans.
         case.route(2 * case.texts.len())?;
         Ok(case)
     }
 
-    /// Microseconds of a statement.
+    /// Returns the time per statement, in microseconds.
     fn measure(&self) -> Result<f64> {
         let started = Instant::now();
         self.route(STATEMENTS)?;

@@ -1,5 +1,5 @@
-//! Servers whose write capacity is small and fixed: a library that is loaded into them
-//! and delays what makes a commit durable. Compiled from C when it is needed.
+//! Gives servers a small, fixed write capacity by preloading a library that delays redo log syncs.
+//! The library is compiled from C on demand.
 
 use anyhow::{Context, Result, ensure};
 use std::{
@@ -11,24 +11,23 @@ use tokio::process::Command;
 
 const SOURCE: &str = include_str!("../../slowdisk/slowdisk.c");
 
-/// What bounds a server's writes.
+/// The limit on a server's write throughput.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Capacity {
-    /// Each sync of the redo log takes this much longer. With a fixed number of
-    /// connections it bounds the commits; without, group commit would hide it.
+    /// Latency added to each redo log sync, in microseconds. It limits the commit rate only with a
+    /// fixed number of connections; otherwise group commit hides it.
     LatencyUs(u32),
-    /// So many bytes of redo become durable in a second.
+    /// Redo log bytes made durable per second.
     BytesPerSecond(u32),
 }
 
-/// The compiled library.
 #[derive(Debug)]
 pub(super) struct SlowDisk {
     library: PathBuf,
 }
 
 impl SlowDisk {
-    /// Compiles the library into a folder.
+    /// Compiles the library into a directory.
     pub(super) async fn compile(folder: &Path) -> Result<Self> {
         let (source, library) = (folder.join("slowdisk.c"), folder.join("slowdisk.so"));
         fs::write(&source, SOURCE).context("writing slowdisk.c")?;

@@ -1,5 +1,5 @@
-//! Writes per second through one proxy at 1, 2, 3 and 6 shards, whose servers can each
-//! take only so much.
+//! Measures write throughput through one proxy on 1, 2, 3 and 6 shards, each of which has a fixed
+//! write capacity.
 
 use super::{
     Effort,
@@ -16,29 +16,29 @@ use shardline_tests::{Server, folder::Folder};
 
 /// The numbers of shards that are compared.
 pub(super) const SHARDS: [usize; 4] = [1, 2, 3, 6];
-/// Seconds at the beginning of a run that do not count: connections are opened.
+/// Initial seconds of a run that are discarded, because connections are still opening.
 const WARM_UP_S: usize = 1;
 
-/// How the servers are held back, and what asks them.
+/// How the servers are throttled and loaded.
 #[derive(Clone, Debug)]
 pub(super) struct Method {
     name: &'static str,
     capacity: Capacity,
-    /// Connections of the proxy to each shard.
+    /// Size of the proxy's connection pool per shard.
     shard_connections: usize,
-    /// Enough that no shard waits for clients: keys fall where they fall, so that the
-    /// clients of a shard come and go by tens.
+    /// High enough that no shard idles: keys are random, so the number of clients on one shard
+    /// fluctuates by tens.
     clients_per_shard: usize,
-    /// Whether an open snapshot keeps purge, and so its redo, away.
+    /// Whether to hold a snapshot open, which blocks InnoDB purge and the redo it writes.
     holds_purge: bool,
 }
 
 /// Writes per second by number of shards.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Growth {
-    /// How the servers were held back.
+    /// Description of how the servers were throttled.
     pub(super) method: String,
-    /// Seconds of each measurement.
+    /// Duration of each measurement, in seconds.
     pub(super) seconds: u64,
     /// All workloads at all numbers of shards.
     pub(super) rates: Vec<Rate>,
@@ -47,33 +47,32 @@ pub(super) struct Growth {
 /// One workload at one number of shards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Rate {
-    /// Its name.
+    /// Workload name.
     pub(super) workload: String,
-    /// Shards.
+    /// Number of shards.
     pub(super) shards: usize,
-    /// Clients of the proxy.
+    /// Number of concurrent clients.
     pub(super) clients: usize,
-    /// Writes per second, the median.
+    /// Median writes per second.
     pub(super) per_second: f64,
     /// Writes per second of each repetition.
     pub(super) repetitions: Vec<f64>,
-    /// Processor time of the proxy for one write, in microseconds, the median.
+    /// Median proxy CPU time per write, in microseconds.
     pub(super) proxy_cpu_us: f64,
 }
 
 impl Growth {
-    /// How many times one shard's rate this is.
+    /// Returns `rate` relative to the same workload on one shard.
     pub(super) fn of_one_shard(&self, rate: &Rate) -> f64 {
         let one = |other: &&Rate| other.shards == 1 && other.workload == rate.workload;
         self.rates.iter().find(one).map_or(f64::NAN, |one| rate.per_second / one.per_second)
     }
 }
 
-/// What writes.
 #[derive(Clone, Copy, Debug)]
 struct Workload {
     name: &'static str,
-    /// What its database is called.
+    /// Suffix of the workload's database name.
     purpose: &'static str,
     script: &'static str,
     options: &'static [&'static str],
@@ -112,7 +111,7 @@ impl Workload {
 }
 
 impl Method {
-    /// The headline: 5 ms for each sync, 8 connections.
+    /// The main method: 5 ms added to each sync, and 8 connections per shard.
     pub(super) fn latency() -> Self {
         Self {
             name: "each sync of a redo log takes 5 ms more; 8 connections to each shard",
@@ -123,7 +122,7 @@ impl Method {
         }
     }
 
-    /// The check: 320,000 bytes of redo per second, and as many connections as usual.
+    /// The cross-check: 320,000 bytes of redo per second, with the usual pool size.
     pub(super) fn bandwidth() -> Self {
         Self {
             name: "redo logs take 320,000 bytes per second; 64 connections to each shard",
@@ -134,7 +133,7 @@ impl Method {
         }
     }
 
-    /// Measures all workloads at these numbers of shards, in turn.
+    /// Measures all workloads at these shard counts, interleaved.
     pub(super) async fn measure(&self, shards: &[usize], effort: Effort) -> Result<Growth> {
         let folder = Folder::new()?;
         let servers = self.servers(&folder, shards).await?;
@@ -166,7 +165,7 @@ impl Method {
         let disk = SlowDisk::compile(folder.path()).await?;
         let mut servers = Vec::new();
         for number in 1..=shards.iter().max().copied().unwrap_or(1) {
-            // Nothing but the slowed redo log makes a commit wait.
+            // Commits wait only for the throttled redo log.
             let options = vec!["--sync-binlog=0".to_owned()];
             let tuning = ServerTuning { options, ..ServerTuning::default() };
             let environment = disk.environment(self.capacity);
@@ -185,7 +184,7 @@ impl Method {
         Ok(front)
     }
 
-    /// Holds a snapshot open on each server when the method asks for it.
+    /// Opens a snapshot on each server if `holds_purge` is set.
     async fn snapshots(&self, servers: &[Server]) -> Result<Vec<Conn>> {
         let mut snapshots = Vec::new();
         for server in servers.iter().filter(|_| self.holds_purge) {
@@ -196,7 +195,7 @@ impl Method {
         Ok(snapshots)
     }
 
-    /// Writes per second, and microseconds of the proxy for each.
+    /// Returns writes per second and proxy CPU microseconds per write.
     async fn sample(&self, workload: &Workload, front: &Front, seconds: u64) -> Result<(f64, f64)> {
         let clients = self.clients_per_shard * front.shards();
         let before = front.proxy_cpu_us()?;
@@ -205,7 +204,7 @@ impl Method {
         let rate = work.rate_after(WARM_UP_S)?;
         let cpu_us = cpu as f64 / work.queries as f64;
         eprintln!(
-            "{} at {} shards: {rate:.0} writes/s, {cpu_us:.1} us of the proxy each",
+            "{} on {} shards: {rate:.0} writes/s, {cpu_us:.1} us of proxy CPU per write",
             workload.name,
             front.shards()
         );

@@ -1,4 +1,4 @@
-//! The servers of a measurement, with their rows.
+//! Fixture: the servers of the scatter benchmark, with their data loaded.
 
 use super::spider;
 use crate::random::Random;
@@ -8,20 +8,19 @@ use shardline_local::settings::ServerTuning;
 use shardline_tests::{Cluster, ClusterConfig, Server, sql};
 use std::fmt::Write as _;
 
-/// Servers under Shardline and under Spider.
+/// Number of backend servers of Shardline and of Spider.
 const SHARDS: usize = 3;
-/// Rows of one INSERT.
+/// Rows per INSERT.
 const INSERT_ROWS: u32 = 1_000;
-/// Different values of `g`.
+/// Number of distinct values of `g`.
 const GROUPS: u64 = 100;
-/// InnoDB's cache of each server: the whole table fits.
+/// InnoDB buffer pool size per server; it holds the whole table.
 const CACHE_MIB: u32 = 192;
 
-/// As sysbench makes it, with a column of few values for GROUP BY.
+/// The sysbench columns, plus a low-cardinality column for GROUP BY.
 const COLUMNS: &str = "id INT NOT NULL, k INT NOT NULL, g INT NOT NULL, c CHAR(120) NOT NULL, \
                        pad CHAR(60) NOT NULL, PRIMARY KEY (id), KEY k_1 (k)";
 
-/// The running servers.
 pub(super) struct Bed {
     cluster: Cluster,
     spider: Server,
@@ -52,8 +51,8 @@ impl Bed {
         for first in (1..=rows).step_by(INSERT_ROWS as usize) {
             let insert = insert(first..(first + INSERT_ROWS).min(rows + 1), rows, &mut random);
             let (one, many) = tokio::join!(one.query_drop(&insert), many.query_drop(&insert));
-            one.context("filling the one server")?;
-            many.context("filling the shards")?;
+            one.context("populating the single server")?;
+            many.context("populating the shards")?;
         }
         sql::run(&mut one, &["ANALYZE TABLE sbtest1"]).await?;
         for shard in &cluster.shards {
@@ -67,7 +66,7 @@ impl Bed {
         Ok(Self { cluster, spider, plain })
     }
 
-    /// A session of each peer.
+    /// Opens a session on each peer.
     pub(super) async fn peers(&self) -> Result<Vec<(&'static str, Conn)>> {
         let mut plain = self.plain.connect().await?;
         let mut shardline = self.cluster.connect(0).await?;
@@ -77,9 +76,9 @@ impl Bed {
         Ok(vec![("one server", plain), ("spider", spider), ("shardline", shardline)])
     }
 
-    /// The proxy's process.
+    /// Returns the process id of the proxy.
     pub(super) fn proxy_pid(&self) -> Result<u32> {
-        self.cluster.proxies.first().context("no proxy")?.process.pid()
+        self.cluster.proxies.first().context("the cluster has no proxy")?.process.pid()
     }
 }
 

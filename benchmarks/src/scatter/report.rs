@@ -1,12 +1,11 @@
-//! The figures as a Markdown table and as JSON.
+//! Scatter results as Markdown and JSON.
 
 use super::statement::Statement;
 use anyhow::Result;
 use std::{fmt::Write as _, time::Duration};
 
-/// The name of the peer that others are held against.
+/// Name of the baseline peer.
 const SPIDER: &str = "spider";
-/// The name of ours.
 const SHARDLINE: &str = "shardline";
 
 /// The times of all statements.
@@ -19,9 +18,9 @@ struct Line {
     name: &'static str,
     sql: &'static str,
     spider_share: Option<f64>,
-    /// Medians in milliseconds, one for each peer; not a number for one that refuses.
+    /// Median latency per peer, in milliseconds; NaN if the peer rejects the statement.
     medians_ms: Vec<f64>,
-    /// The fastest runs.
+    /// Lowest latency per peer, in milliseconds.
     best_ms: Vec<f64>,
 }
 
@@ -30,7 +29,7 @@ impl Report {
         Self { peers, lines: Vec::new() }
     }
 
-    /// The times of one statement: a list for each peer.
+    /// Adds the latencies of one statement, as one list per peer.
     pub(super) fn add(&mut self, statement: &Statement, times: Vec<Vec<Duration>>) {
         let sorted = times.into_iter().map(|mut times| {
             times.sort_unstable();
@@ -51,7 +50,7 @@ impl Report {
         self.peers.iter().position(|name| *name == peer)
     }
 
-    /// Shardline's median as a share of Spider's.
+    /// Returns Shardline's median latency relative to Spider's.
     fn share(&self, line: &Line) -> Option<f64> {
         let (ours, spider) = (self.place(SHARDLINE)?, self.place(SPIDER)?);
         let share = line.medians_ms[ours] / line.medians_ms[spider];
@@ -60,8 +59,10 @@ impl Report {
 
     /// A table of medians, with the best run in parentheses.
     pub(super) fn markdown(&self) -> String {
-        let mut text =
-            format!("| statement, ms | {} | of Spider's | allowed |\n", self.peers.join(" | "));
+        let mut text = format!(
+            "| statement, ms | {} | relative to Spider | limit |\n",
+            self.peers.join(" | ")
+        );
         text.push_str(&format!("|---|{}---|---|\n", "---|".repeat(self.peers.len())));
         for line in &self.lines {
             // Writing to a String cannot fail.
@@ -78,7 +79,6 @@ impl Report {
         text
     }
 
-    /// The same figures for programs.
     pub(super) fn json(&self) -> Result<String> {
         let lines: Vec<serde_json::Value> = self
             .lines

@@ -1,6 +1,6 @@
-//! A MariaDB server with the Spider engine over the shards' own tables, tuned fairly: its
-//! connections to the shards stay open, nothing is sent that one read does not need, and
-//! the shards are asked at the same time.
+//! A MariaDB server with the Spider engine on the shards' own tables, tuned for a fair comparison:
+//! backend connections stay open, unnecessary session synchronization is off, and the shards are
+//! queried in parallel.
 
 use anyhow::{Context, Result};
 use mysql_async::Conn;
@@ -19,10 +19,10 @@ const SETTINGS: &[&str] = &[
     "SET SESSION spider_bgs_mode = 3",
 ];
 
-/// How long the engine may take to be there.
+/// Timeout for the Spider engine to become available.
 const READY: Duration = Duration::from_secs(30);
 
-/// Starts it. Its table `sbtest.sbtest1` has a partition on each shard.
+/// Starts Spider. Its table `sbtest.sbtest1` has one partition per shard.
 pub(super) async fn start(shards: &[Server], columns: &str) -> Result<Server> {
     let options = vec!["--plugin-load-add=ha_spider".to_owned()];
     let tuning = ServerTuning { options, ..ServerTuning::default() };
@@ -56,12 +56,12 @@ pub(super) async fn start(shards: &[Server], columns: &str) -> Result<Server> {
         "CREATE TABLE sbtest.sbtest1 ({columns}) ENGINE=SPIDER PARTITION BY KEY (id) ({})",
         partitions.join(", ")
     );
-    sql::run(&mut conn, &[&create]).await.context("making the Spider table")?;
+    sql::run(&mut conn, &[&create]).await.context("creating the Spider table")?;
     conn.disconnect().await?;
     Ok(spider)
 }
 
-/// A tuned session.
+/// Opens a session and applies `SETTINGS`.
 pub(super) async fn connect(spider: &Server) -> Result<Conn> {
     let mut conn = spider.connect().await?;
     sql::run(&mut conn, SETTINGS).await?;

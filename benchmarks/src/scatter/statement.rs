@@ -1,15 +1,14 @@
 //! The measured statements.
 
-/// One statement.
 #[derive(Debug)]
 pub(super) struct Statement {
     pub(super) name: &'static str,
     pub(super) sql: &'static str,
-    /// Its time must be at most this share of Spider's; None is for information.
+    /// Maximum latency relative to Spider's; `None` if there is no limit.
     pub(super) spider_share: Option<f64>,
 }
 
-/// What "at most 1.1 times Spider's time" is.
+/// At most 1.1x Spider's latency.
 const ABOUT_EQUAL: Option<f64> = Some(1.1);
 const A_THIRD: Option<f64> = Some(1.0 / 3.0);
 

@@ -1,5 +1,5 @@
-//! The servers, with the same accounts in two databases: one whose guard goes up and one whose
-//! guard never does.
+//! Fixture: servers with the same accounts in two databases. The guard is raised for one database
+//! and never for the other.
 
 use crate::peers::processor::{used_together_us, used_us};
 use anyhow::{Context, Result, ensure};
@@ -7,19 +7,19 @@ use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::fmt::Write;
 
-/// Shards; a transfer uses the accounts of two of them.
+/// Number of shards; a transfer uses accounts on up to two of them.
 const SHARDS: usize = 3;
-/// Accounts, over all shards.
+/// Total number of accounts.
 const ACCOUNTS: u32 = 30_000;
-/// Rows of one INSERT.
+/// Rows per INSERT.
 const INSERT_ROWS: u32 = 1_000;
 
-/// Transfers and guarded writes are made here.
+/// The database for transfers and for single writes with the guard on.
 pub(super) const GUARDED: &str = "guarded";
-/// Only single writes are made here.
+/// The database for single writes with the guard off.
 pub(super) const PLAIN: &str = "plain";
 
-/// Processor time, in microseconds.
+/// CPU time, in microseconds.
 #[derive(Clone, Copy)]
 pub(super) struct Used {
     pub(super) proxy_us: u64,
@@ -35,10 +35,9 @@ impl Used {
     }
 }
 
-/// The running servers.
 pub(super) struct Bed {
     cluster: Cluster,
-    /// The accounts of each shard.
+    /// The account ids on each shard.
     pub(super) accounts: Vec<Vec<u32>>,
 }
 
@@ -58,7 +57,7 @@ impl Bed {
             let mut insert = format!("INSERT INTO {GUARDED}.account VALUES ");
             for id in first..first + INSERT_ROWS {
                 let comma = if id > first { "," } else { "" };
-                write!(insert, "{comma}({id},0,0)").context("making an INSERT")?;
+                write!(insert, "{comma}({id},0,0)").context("building an INSERT")?;
             }
             client.query_drop(insert).await?;
         }
@@ -66,23 +65,23 @@ impl Bed {
         let mut accounts = Vec::new();
         for shard in &cluster.shards {
             let mut direct = shard.connect().await?;
-            // Through the proxy these would be writes on several shards, which raise the guard.
+            // Through the proxy this would be a cross-shard write, which raises the guard.
             let copy = format!("INSERT INTO {PLAIN}.account SELECT * FROM {GUARDED}.account");
             direct.query_drop(copy).await?;
             let ids: Vec<u32> = direct.query(format!("SELECT id FROM {PLAIN}.account")).await?;
-            ensure!(ids.len() > 1_000, "a shard has {} accounts only", ids.len());
+            ensure!(ids.len() > 1_000, "a shard has only {} accounts", ids.len());
             accounts.push(ids);
             direct.disconnect().await?;
         }
         Ok(Self { cluster, accounts })
     }
 
-    /// A session with the proxy.
+    /// Opens a session through the proxy.
     pub(super) async fn session(&self) -> Result<Conn> {
         self.cluster.connect(0).await
     }
 
-    /// A session with each shard's server.
+    /// Opens a direct session to each shard.
     pub(super) async fn direct(&self) -> Result<Vec<Conn>> {
         let mut all = Vec::new();
         for shard in &self.cluster.shards {
@@ -91,9 +90,9 @@ impl Bed {
         Ok(all)
     }
 
-    /// What the processes have used so far.
+    /// Returns the cumulative CPU time of the proxy and the servers.
     pub(super) fn used(&self) -> Result<Used> {
-        let proxy = self.cluster.proxies.first().context("there is no proxy")?;
+        let proxy = self.cluster.proxies.first().context("the cluster has no proxy")?;
         let servers = self.cluster.shards.iter().map(|shard| shard.process()?.pid());
         let servers: Result<Vec<u32>> = servers.collect();
         Ok(Used {
@@ -102,12 +101,12 @@ impl Bed {
         })
     }
 
-    /// Whether transfers have kept the total.
+    /// Checks that the transfers preserved the total balance.
     pub(super) async fn check(&self) -> Result<()> {
         let mut client = self.session().await?;
         let sum = format!("SELECT SUM(balance) FROM {GUARDED}.account");
         let sum = sql::value(&mut client, &sum).await?;
-        ensure!(sum == "0", "the total of all accounts is {sum} and was 0");
+        ensure!(sum == "0", "the total balance is {sum}, expected 0");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! The figures as a Markdown table and as JSON.
+//! Transaction results as Markdown and JSON.
 
 use super::{bed::Used, work::Case};
 use crate::macro_run::machine::Machine;
@@ -6,12 +6,12 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Write, fs, path::Path, time::Duration};
 
-/// A transfer between two shards may take so many times one on one shard.
+/// Target: maximum latency of a two-shard transfer relative to a single-shard one.
 const TWO_SHARDS_MAX: f64 = 1.6;
-/// Single writes keep this share of their rate with the guard on.
+/// Target: minimum single-write throughput with the guard on, relative to off.
 const GUARDED_MIN: f64 = 0.85;
 
-/// The figures of all turns.
+/// The results of all rounds.
 pub(super) struct Report {
     clients: usize,
     turns: BTreeMap<Case, Vec<Turn>>,
@@ -25,14 +25,14 @@ struct Turn {
     servers_us: f64,
 }
 
-/// The medians of a case's turns.
+/// The medians of one case over all rounds.
 #[derive(Serialize)]
 struct Line {
     case: &'static str,
     per_second: f64,
     p50_us: f64,
     p95_us: f64,
-    /// Processor time of one, the background's share in it.
+    /// Proxy CPU time per transaction, in microseconds, including background work.
     proxy_us: f64,
     servers_us: f64,
 }
@@ -101,10 +101,10 @@ impl Report {
         let machine = Machine::ask()?;
         let document = self.document(&machine);
         let mut text = format!(
-            "# Transactions over several shards\n\nOne machine has clients, proxy and servers: {}.\n\n\
-             {} clients; medians over the turns. The last columns are processor time of one transaction.\n\n\
-             | case | per second | p50, ms | p95, ms | proxy, us | servers, us |\n\
-             |---|---|---|---|---|---|\n",
+            "# Distributed transactions\n\nClients, proxy and servers share one machine: \
+             {}.\n\n{} clients; medians over all rounds. The last two columns are CPU time per \
+             transaction.\n\n| case | per second | p50, ms | p95, ms | proxy, us | servers, us \
+             |\n|---|---|---|---|---|---|\n",
             machine.sentence(),
             self.clients
         );
@@ -117,10 +117,9 @@ impl Report {
         }
         writeln!(
             text,
-            "\n| ratio | measured | aim |\n|---|---|---|\n\
-             | two shards to one, p50 | {:.2} | at most {TWO_SHARDS_MAX} |\n\
-             | two shards to XA, p50 | {:.2} | - |\n\
-             | single writes, guard on to off, rate | {:.2} | at least {GUARDED_MIN} |",
+            "\n| ratio | measured | target |\n|---|---|---|\n| two shards / one shard, p50 | \
+             {:.2} | at most {TWO_SHARDS_MAX} |\n| two shards / XA, p50 | {:.2} | - |\n| \
+             single-write rate, guard on / off | {:.2} | at least {GUARDED_MIN} |",
             document.two_shards_of_one_shard_p50,
             document.two_shards_of_xa_p50,
             document.guard_on_of_off_rate
@@ -129,7 +128,7 @@ impl Report {
     }
 
     pub(super) fn write(&self, folder: &Path) -> Result<()> {
-        fs::create_dir_all(folder).context("making the folder of results")?;
+        fs::create_dir_all(folder).context("creating the results directory")?;
         let machine = Machine::ask()?;
         let json = serde_json::to_string_pretty(&self.document(&machine))? + "\n";
         for (name, text) in [("transactions.json", json), ("transactions.md", self.markdown()?)] {

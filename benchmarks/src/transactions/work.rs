@@ -1,4 +1,4 @@
-//! One client, and what it does in each case.
+//! The benchmark client and the statements that it runs in each case.
 
 use super::bed::{Bed, GUARDED, PLAIN};
 use crate::random::Random;
@@ -6,21 +6,21 @@ use anyhow::{Context, Result};
 use mysql_async::{Conn, prelude::Queryable};
 use std::time::{Duration, Instant};
 
-/// Errors after which a transaction is just begun again: lost locks.
+/// Retryable errors: lock wait timeout and deadlock.
 const AGAIN: [u16; 2] = [1205, 1213];
 
-/// What is measured in turns.
+/// A measured workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Case {
-    /// Two accounts of one shard.
+    /// Transfer between two accounts on one shard
     OneShard,
-    /// Two accounts of two shards.
+    /// Transfer between accounts on two shards
     TwoShards,
-    /// The same by XA, without a proxy.
+    /// Transfer between two shards with XA, bypassing the proxy
     Xa,
-    /// A write that commits by itself, guard off.
+    /// Autocommit write with the guard off
     GuardOff,
-    /// The same with the guard on.
+    /// Autocommit write with the guard on
     GuardOn,
 }
 
@@ -57,7 +57,7 @@ impl Worker {
         Ok(Self { session, direct, accounts, random, number, transactions: 0 })
     }
 
-    /// Repeats the case for a time; how long each that succeeded took.
+    /// Repeats the case for `time`. Returns the latency of each successful transaction.
     pub(super) async fn run(mut self, case: Case, time: Duration) -> Result<(Self, Vec<Duration>)> {
         let until = Instant::now() + time;
         let mut latencies = Vec::new();
@@ -110,7 +110,7 @@ impl Worker {
         self.session.query_drop(sql).await
     }
 
-    /// Each round goes to both servers at once, as the proxy's do.
+    /// Runs an XA transfer. Each commit phase goes to both servers in parallel, as in the proxy.
     async fn xa(&mut self, from: usize, to: usize) -> Result<(), mysql_async::Error> {
         let accounts = [(from, self.account(from), -1), (to, self.account(to), 1)];
         self.transactions += 1;
@@ -135,7 +135,7 @@ async fn all(conn: &mut Conn, verbs: &[&str], name: &str) -> Result<(), mysql_as
     Ok(())
 }
 
-/// Two different ones.
+/// Borrows two distinct connections.
 fn pair(all: &mut [Conn], one: usize, other: usize) -> [&mut Conn; 2] {
     let (low, high) = all.split_at_mut(one.max(other));
     [&mut low[one.min(other)], &mut high[0]]

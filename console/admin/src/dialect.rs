@@ -1,19 +1,19 @@
-//! MariaDB's and MySQL's words for replication. What is said here is in MariaDB's; MySQL has the same with others for
-//! most of it.
+//! Replication syntax of MariaDB and MySQL. The supervisor's SQL is written in MariaDB's terms, and
+//! most of it translates to MySQL by replacing keywords.
 
 use crate::{error::OperationError, server::Server};
 
-/// Whose servers.
+/// The server flavor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// MariaDB's.
+    /// MariaDB.
     #[default]
     Mariadb,
-    /// MySQL's, since 8.4.
+    /// MySQL 8.4 or later.
     Mysql,
 }
 
-/// MariaDB's words, and MySQL's.
+/// MariaDB terms and their MySQL equivalents.
 const WORDS: [(&str, &str); 7] = [
     ("CHANGE MASTER", "CHANGE REPLICATION SOURCE"),
     ("MASTER", "SOURCE"),
@@ -24,27 +24,27 @@ const WORDS: [(&str, &str); 7] = [
     ("slave", "replica"),
 ];
 
-/// How many writes wait for room on a server's disk.
+/// Counts the writes that are waiting for disk space.
 const WAIT_FOR_ROOM: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state IN \
      ('Waiting for someone to free space', 'Waiting for disk space')";
-/// MySQL's commits only say that they wait. Its log says for what, every ten minutes.
+/// MySQL's process list shows only that commits wait. Its error log says why, every 10 minutes.
 const MYSQLS_WAIT_FOR_ROOM: &str = "SELECT IF(COUNT(*) = 0, 0, (SELECT COUNT(*) FROM \
      performance_schema.error_log WHERE error_code = 'MY-000035' AND logged > NOW() - INTERVAL 11 MINUTE)) \
      FROM information_schema.processlist WHERE state = 'waiting for handler commit' AND time >= 1";
 
 impl Dialect {
-    /// That of a server that says this version.
+    /// Derives the dialect from a server version string.
     pub fn of(version: &str) -> Self {
         if version.contains("MariaDB") { Self::Mariadb } else { Self::Mysql }
     }
 
-    /// That of a server.
+    /// Queries a server for its dialect.
     pub async fn of_server(server: &mut Server) -> Result<Self, OperationError> {
         let version = server.texts("SELECT VERSION()").await?.concat().concat();
         Ok(Self::of(&version))
     }
 
-    /// Asks for a server's number, and for all that its log has.
+    /// The query for a server's `server_id` and executed GTIDs.
     pub fn reached(self) -> &'static str {
         match self {
             Self::Mariadb => "SELECT @@global.server_id, @@global.gtid_binlog_pos",
@@ -52,7 +52,7 @@ impl Dialect {
         }
     }
 
-    /// A text of ours in its words. Names and secrets of others are no texts of ours.
+    /// Translates MariaDB terms to this dialect. Never pass user-supplied names or secrets.
     pub fn says(self, text: &str) -> String {
         match self {
             Self::Mariadb => text.to_owned(),
@@ -62,9 +62,9 @@ impl Dialect {
         }
     }
 
-    /// Asks for who the server is, whether it takes no writes, `rpl_semi_sync_master_enabled`, `.._timeout`,
-    /// `.._wait_point`, `.._wait_no_slave`, all that it has, `rpl_semi_sync_slave_enabled`, and how many writes wait for
-    /// room on its disk.
+    /// The query for a server's state: its id, `read_only`, `rpl_semi_sync_master_enabled`,
+    /// `.._timeout`, `.._wait_point`, `.._wait_no_slave`, its executed GTIDs,
+    /// `rpl_semi_sync_slave_enabled`, and the number of writes waiting for disk space.
     pub fn state(self) -> String {
         let (writer, history, waiting) = match self {
             Self::Mariadb => ("server_id", "gtid_binlog_state", WAIT_FOR_ROOM),
@@ -80,8 +80,8 @@ impl Dialect {
         .replace("HISTORY", history)
     }
 
-    /// Which connections of the process list may still tell a client something. A killed one of MySQL's cannot, and may
-    /// stay for as long as its commit waits.
+    /// A process list filter for connections that can still reply to a client. A killed MySQL
+    /// connection cannot, but may stay listed for as long as its commit waits.
     pub fn alive(self) -> &'static str {
         match self {
             Self::Mariadb => "",
@@ -89,7 +89,7 @@ impl Dialect {
         }
     }
 
-    /// Has the server take no writes, from nobody.
+    /// The statement that makes the server read-only.
     pub fn refuse_writes(self) -> &'static str {
         match self {
             Self::Mariadb => "SET GLOBAL read_only = ON",
@@ -97,7 +97,7 @@ impl Dialect {
         }
     }
 
-    /// How a replica goes on from what it has.
+    /// The option that makes a replica resume from its GTID position.
     pub fn by_gtid(self) -> &'static str {
         match self {
             Self::Mariadb => "MASTER_USE_GTID = slave_pos",
@@ -105,7 +105,7 @@ impl Dialect {
         }
     }
 
-    /// How it goes on from a place that it is told.
+    /// The option that makes a replica resume from explicit binlog coordinates.
     pub fn by_place(self) -> &'static str {
         match self {
             Self::Mariadb => "MASTER_USE_GTID = no",

@@ -1,4 +1,4 @@
-//! Why an operation was not done: for programs a word, for people a sentence and what to do.
+//! The error type of cluster operations: a machine-readable code, a message and a hint.
 
 use crate::exit::{Failure, Reason};
 use schemars::JsonSchema;
@@ -6,38 +6,38 @@ use serde::{Deserialize, Serialize};
 use shardline_meta_client::{Rejection, RejectionKind};
 use std::fmt;
 
-/// What kind of problem it is.
+/// The category of an error, which determines the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Problem {
-    /// Nobody has said who it is.
+    /// The caller is not authenticated.
     Unauthenticated,
-    /// Whoever it is may not.
+    /// The caller lacks permission.
     Forbidden,
-    /// There is nothing of that name.
+    /// The named object does not exist.
     NotFound,
-    /// The path takes another method.
+    /// The path requires a different HTTP method.
     Method,
-    /// What was asked for makes no sense.
+    /// The request is invalid.
     Usage,
-    /// The plan was made for another state of the cluster.
+    /// The cluster has changed since the plan was created.
     Stale,
-    /// The state of things forbids it.
+    /// The operation is not possible in the current state.
     Precondition,
-    /// The catalog is not what the caller saw.
+    /// The catalog version does not match `If-Match`.
     Mismatch,
     /// Too many attempts.
     TooMany,
-    /// Something needed cannot be reached.
+    /// A required service is unreachable.
     Unavailable,
-    /// It was tried and failed.
+    /// The operation was attempted and failed.
     Failed,
-    /// A bounded wait ended.
+    /// The operation timed out.
     TimedOut,
 }
 
 impl Problem {
-    /// The status of an HTTP answer.
+    /// Returns the HTTP status code.
     pub fn http_status(self) -> u16 {
         match self {
             Problem::Unauthenticated => 401,
@@ -68,18 +68,18 @@ impl Problem {
     }
 }
 
-/// Why an operation was not done.
+/// An error from a cluster operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationError {
-    /// What kind of problem it is.
+    /// Error category.
     pub problem: Problem,
-    /// What went wrong, for programs.
+    /// Machine-readable error code.
     pub code: String,
-    /// What went wrong, in one sentence.
+    /// Human-readable error message.
     pub message: String,
-    /// What to do, when we know.
+    /// Suggested action, if one is known.
     pub hint: Option<String>,
-    /// Seconds until it is worth trying again.
+    /// Seconds to wait before retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_s: Option<u64>,
 }
@@ -93,7 +93,7 @@ impl fmt::Display for OperationError {
 }
 
 impl OperationError {
-    /// A problem without a hint.
+    /// Creates an error without a hint.
     pub fn new(problem: Problem, code: &str, message: impl Into<String>) -> Self {
         Self {
             problem,
@@ -104,44 +104,44 @@ impl OperationError {
         }
     }
 
-    /// The same problem with a hint.
+    /// Adds a hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Something that is not there.
+    /// Creates an error for a missing object: `what` is its kind, such as "shard".
     pub fn not_found(what: &str, name: impl fmt::Display) -> Self {
-        Self::new(Problem::NotFound, "not_found", format!("there is no {what} {name}"))
+        Self::new(Problem::NotFound, "not_found", format!("{what} {name} not found"))
     }
 
-    /// Something that makes no sense.
+    /// Creates an error for an invalid request.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Problem::Usage, "usage", message)
     }
 
-    /// Something that cannot be reached.
+    /// Creates an error for an unreachable service.
     pub fn unavailable(code: &str, message: impl Into<String>) -> Self {
         Self::new(Problem::Unavailable, code, message)
     }
 
-    /// The state of things forbids it.
+    /// Creates an error for an operation that the current state does not allow.
     pub fn precondition(code: &str, message: impl Into<String>) -> Self {
         Self::new(Problem::Precondition, code, message)
     }
 
-    /// It was tried and failed.
+    /// Creates an error for an operation that was attempted and failed.
     pub fn failed(code: &str, message: impl Into<String>) -> Self {
         Self::new(Problem::Failed, code, message)
     }
 
-    /// A bounded wait ended.
+    /// Creates a timeout error.
     pub fn timed_out(code: &str, message: impl Into<String>) -> Self {
         Self::new(Problem::TimedOut, code, message)
     }
 
-    /// What the metadata service says against a change.
+    /// Converts the metadata service's rejection of a catalog change.
     pub fn rejected(why: &Rejection) -> Self {
         let (problem, code) = match why.kind {
             RejectionKind::Unknown => (Problem::NotFound, "not_found"),

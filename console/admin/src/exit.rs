@@ -1,4 +1,4 @@
-//! How a command ends: the exit codes and the one line that says why.
+//! Exit codes and the error message of a failed command.
 //!
 //! The last line on standard error and the exit code always agree.
 
@@ -6,27 +6,27 @@ use crate::terminal::escaped;
 use shardline_model::version::NewerFormat;
 use std::{fmt, process::ExitCode};
 
-/// Why a command did not succeed. The numbers are the process' exit codes.
+/// Why a command failed. Each reason has its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The work was tried and failed.
+    /// The operation was attempted and failed.
     Failed,
-    /// What was looked at has findings.
+    /// A check or comparison reported findings.
     Findings,
-    /// The command line or a configuration file is wrong.
+    /// The command line or a configuration file is invalid.
     Usage,
-    /// Something needed is missing or cannot be reached: a program, a server, a login.
+    /// Something required is missing or unreachable: a binary, a server or a login.
     Unavailable,
-    /// The state of things forbids it: a folder of someone else's, another cluster is running.
+    /// The current state forbids it, such as a foreign directory or a cluster already running.
     Precondition,
-    /// A bounded wait ended.
+    /// A timeout expired.
     TimedOut,
-    /// The person went away; the work goes on.
+    /// The user stopped watching; the operation continues.
     Detached,
 }
 
 impl Reason {
-    /// The exit code.
+    /// Returns the process exit code.
     pub fn code(self) -> u8 {
         match self {
             Self::Failed => 1,
@@ -43,28 +43,28 @@ impl Reason {
 /// A command's failure: what happened, and what to do about it.
 #[derive(Debug)]
 pub struct Failure {
-    /// Decides the exit code.
+    /// Determines the exit code.
     pub reason: Reason,
     /// What happened, in one sentence.
     pub message: String,
-    /// What to do, when we know.
+    /// What to do about it, if known.
     pub hint: Option<String>,
 }
 
 impl Failure {
-    /// A failure without a hint.
+    /// Creates a failure without a hint.
     pub fn new(reason: Reason, message: impl fmt::Display) -> Self {
         Self { reason, message: message.to_string(), hint: None }
     }
 
-    /// The same failure with a hint.
+    /// Adds a hint to the failure.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Prints the failure on standard error and gives the exit code.
+    /// Prints the failure to standard error and returns the exit code.
     pub fn report(&self) -> ExitCode {
         eprintln!("{}", escaped(&self.to_string()));
         ExitCode::from(self.reason.code())

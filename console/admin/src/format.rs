@@ -1,16 +1,16 @@
-//! The version mark of the JSON files that Shardline writes: a top-level field `format`.
+//! Versioning of the JSON files that Shardline writes: a top-level `format` field.
 //!
-//! It is checked before the rest is parsed, so that a file of a later release is refused as newer
-//! and never as damaged. `docs/formats.md` lists the formats.
+//! The field is checked before the rest is parsed, so a file from a later release is rejected as
+//! newer, never as corrupt. `docs/internals/formats.md` lists the formats.
 
 use serde::{Deserialize, Serialize};
 use shardline_model::version::NewerFormat;
 use std::fmt::Display;
 
-/// The version of both kinds of plan file.
+/// Format version of both configuration and rebalance plan files.
 pub const PLAN_FORMAT: u32 = 2;
 
-/// A value as it is written to a file: `format`, then its own fields.
+/// Serializes a value with a `format` field before its own fields.
 #[derive(Debug, Serialize)]
 pub struct Marked<'a, T> {
     /// The version of the file's format.
@@ -22,8 +22,8 @@ pub struct Marked<'a, T> {
 
 /// Checks the `format` field of a JSON document. `what` names the document in the error.
 ///
-/// A document without the field is of the first release. One that is not JSON passes too: the
-/// parser of its content has the better message.
+/// A document without the field comes from the first release. Invalid JSON also passes, because the
+/// content's parser gives a better error.
 ///
 /// # Errors
 /// The document's version is newer than `supported`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 pub fn client(timeout: Duration) -> Result<Client, String> {
     let builder = || Client::builder().timeout(timeout);
     let built = builder().build().or_else(|error| {
-        tracing::warn!(error = chain(&error), "no CA certificates: https addresses will fail");
+        tracing::warn!(error = chain(&error), "no CA certificates found; HTTPS requests will fail");
         builder().tls_certs_only([]).build()
     });
     built.map_err(|error| format!("cannot create an HTTP client: {}", chain(&error)))

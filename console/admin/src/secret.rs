@@ -1,23 +1,23 @@
-//! Random secrets, and hashes of them: only hashes are kept.
+//! Random secrets and their hashes. Only the hashes are stored.
 
 use crate::error::OperationError;
 use sha2::{Digest, Sha256};
 
-/// Random bytes of a secret.
+/// Length of a secret, in bytes.
 const SECRET_BYTES: usize = 32;
 
-/// What is kept of a secret.
+/// The SHA-256 hash of a secret.
 pub type SecretHash = [u8; 32];
 
-/// A new secret, in hexadecimal digits.
+/// Generates a secret, in hexadecimal.
 ///
 /// # Errors
-/// The kernel gives no random bytes.
+/// The random source failed.
 pub fn fresh() -> Result<String, OperationError> {
     random(SECRET_BYTES)
 }
 
-/// So many random bytes in hexadecimal digits.
+/// Generates `bytes` random bytes, in hexadecimal.
 pub fn random(bytes: usize) -> Result<String, OperationError> {
     let mut buffer = vec![0; bytes];
     let failed = |_| OperationError::failed("random", "the system's random source failed");
@@ -25,17 +25,17 @@ pub fn random(bytes: usize) -> Result<String, OperationError> {
     Ok(hex(&buffer))
 }
 
-/// What is kept of it. A fast hash will do: the secret is random and long.
+/// Hashes a secret. A fast hash is sufficient because secrets are long and random.
 pub fn hash(secret: &str) -> SecretHash {
     Sha256::digest(secret.as_bytes()).into()
 }
 
-/// Hexadecimal digits.
+/// Encodes bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
-/// Whether both are the same, in a time that says nothing.
+/// Compares two hashes in constant time.
 pub fn same(left: &SecretHash, right: &SecretHash) -> bool {
     left.iter().zip(right).fold(0, |all, (left, right)| all | (left ^ right)) == 0
 }

@@ -1,4 +1,4 @@
-//! Connections to the shards' servers, for questions and for definitions.
+//! Direct connections to the shards' servers, for status queries and schema changes.
 
 use crate::error::OperationError;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
@@ -7,11 +7,11 @@ use shardline_model::catalog::ServerAddress;
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long a server may take to let somebody in.
+/// Timeout for connecting and logging in.
 const LOGIN_MAX: Duration = Duration::from_secs(5);
-/// How long one question may take: some read whole tables.
+/// Query timeout. It is long because some queries scan whole tables.
 const QUESTION_MAX: Duration = Duration::from_secs(600);
-/// Values come as they are stored, and statements mean what SHOW CREATE says.
+/// Session settings: return values as stored, and replay `SHOW CREATE` output faithfully.
 const SETTINGS: &str = "SET NAMES utf8mb4, character_set_results = binary, \
      sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0, time_zone = '+00:00'";
 
@@ -21,11 +21,11 @@ pub struct Server {
     connection: Conn,
 }
 
-/// A row of an answer: None is NULL.
+/// A result row; `None` is NULL.
 pub type Values = Vec<Option<Vec<u8>>>;
 
-/// How to log in to a server with an account: preferably by its socket, else with TLS if the account has what
-/// proves servers.
+/// Builds connection options: the Unix socket if it exists, otherwise TCP, with TLS if the account
+/// has CA certificates.
 pub fn login(address: &ServerAddress, account: &Account) -> OptsBuilder {
     let options = OptsBuilder::default()
         .user(Some(&account.user))
@@ -45,7 +45,7 @@ pub fn login(address: &ServerAddress, account: &Account) -> OptsBuilder {
 }
 
 impl Server {
-    /// A connection to a server that is called `name` in messages.
+    /// Connects to a server. `name` identifies its shard in error messages.
     pub async fn connect(
         name: &str,
         address: &ServerAddress,
@@ -53,14 +53,11 @@ impl Server {
     ) -> Result<Self, OperationError> {
         let options = login(address, account);
         let failed = |reason: String| {
-            OperationError::unavailable(
-                "shard",
-                format!("shard {name} cannot be reached: {reason}"),
-            )
+            OperationError::unavailable("shard", format!("shard {name} is unreachable: {reason}"))
         };
         let login = tokio::time::timeout(LOGIN_MAX, Conn::new(options)).await;
         let connection = login
-            .map_err(|_| failed(format!("no answer within {} s", LOGIN_MAX.as_secs())))?
+            .map_err(|_| failed(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| failed(chain(&error)))?;
         let mut server = Self { name: name.to_owned(), connection };
         server.run(SETTINGS).await?;
@@ -74,7 +71,7 @@ impl Server {
             Ok(Err(error)) => Err(self.failed(sql, &chain(&error))),
             Err(_) => {
                 let seconds = QUESTION_MAX.as_secs();
-                Err(self.failed(sql, &format!("no answer within {seconds} s")))
+                Err(self.failed(sql, &format!("no response within {seconds} s")))
             }
         }
     }
@@ -90,13 +87,13 @@ impl Server {
         })
     }
 
-    /// The rows of an answer.
+    /// Runs a query and returns its rows.
     pub async fn rows(&mut self, sql: &str) -> Result<Vec<Values>, OperationError> {
         let rows = self.answer(sql).await?;
         Ok(rows.into_iter().map(|row| row.unwrap().into_iter().map(bytes).collect()).collect())
     }
 
-    /// Rows of texts by the names of their columns, in lower case.
+    /// Runs a query and returns each row as a map from lowercase column name to text.
     pub async fn named(
         &mut self,
         sql: &str,
@@ -110,7 +107,7 @@ impl Server {
         Ok(self.answer(sql).await?.into_iter().map(named).collect())
     }
 
-    /// Rows of texts; NULL is the empty one.
+    /// Runs a query and returns its rows as strings; NULL becomes the empty string.
     pub async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
         let text = |value: Option<Vec<u8>>| {
             String::from_utf8_lossy(&value.unwrap_or_default()).into_owned()
@@ -144,12 +141,12 @@ fn bytes(value: Value) -> Option<Vec<u8>> {
     }
 }
 
-/// A number that a server said.
+/// Parses a number from a result value; 0 if it is not a number.
 pub fn number(text: &str) -> u64 {
     text.parse().unwrap_or(0)
 }
 
-/// `host:port`.
+/// Formats an address as `host:port`.
 pub fn place(address: &ServerAddress) -> String {
     format!("{}:{}", address.host, address.port)
 }

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-/// Replaces control characters other than line ends and tab by `\u001b` and the like, which means
-/// the same inside a JSON string.
+/// Escapes control characters other than line breaks and tabs as `\u001b`, a form that has the same
+/// meaning inside a JSON string.
 pub fn escaped(text: &str) -> Cow<'_, str> {
     let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
     if !text.contains(is_unsafe) {

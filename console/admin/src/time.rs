@@ -1,14 +1,14 @@
-//! Moments in UTC: as text for people, and out of a date.
+//! Formats and parses UTC timestamps.
 
 use jiff::{Timestamp, civil::DateTime, tz::Offset};
 
-/// A moment as `2026-11-21 00:00:00Z`.
+/// Formats Unix seconds as `2026-11-21 00:00:00Z`.
 pub fn moment(unix_s: u64) -> String {
     let at = i64::try_from(unix_s).ok().and_then(|second| Timestamp::from_second(second).ok());
     at.unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%SZ").to_string()
 }
 
-/// Milliseconds since 1970 of `2026-11-21 00:00:05` or `2026-11-21T00:00:05.250Z`, both in UTC.
+/// Parses `2026-11-21 00:00:05` or `2026-11-21T00:00:05.250Z`, both UTC, to Unix milliseconds.
 pub fn parse_ms(text: &str) -> Option<u64> {
     let (date, time) = text.trim().trim_end_matches('Z').split_once([' ', 'T'])?;
     let (time, fraction) = time.split_once('.').unwrap_or((time, ""));

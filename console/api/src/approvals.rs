@@ -1,5 +1,5 @@
-//! Where the cluster wants two people for a change: it waits until somebody else has approved exactly this, and is done
-//! when it is asked for again.
+//! Two-person approval: when it is enabled, a change is refused until another user approves that
+//! exact request. The requester then resends the request to run it.
 
 use crate::{Api, call::Call, endpoint::Endpoint, identity::Via};
 use shardline_admin::{error::OperationError, secret};
@@ -7,21 +7,22 @@ use shardline_model::access::AuditNote;
 use shardline_operations::access::approvals::{Approval, ApprovalState};
 
 fn waits(id: u64) -> OperationError {
-    let message = format!("a second person must approve this: approval {id} waits");
+    let message = format!("a second user must approve this change: approval {id} is pending");
     OperationError::precondition("approval_needed", message).hint(format!(
-        "somebody else runs `shardline approval approve {id}`, or does it in the console; then send the same again"
+        "have another user run `shardline approval approve {id}` or approve it in the console, \
+         then resend the same request"
     ))
 }
 
 impl Api {
-    /// Lets a change through, or asks for a second person. Some is the approval that it has used.
+    /// Admits a change or files an approval request. Returns the id of the approval used, if any.
     pub(super) async fn admit(
         &self,
         endpoint: &Endpoint,
         call: &Call,
         note: &AuditNote,
     ) -> Result<Option<u64>, OperationError> {
-        // Whoever may read the cluster's folder can end it alone, in need; that is noted.
+        // In an emergency the local administrator can disable approval alone; this is audited.
         let in_need = endpoint.id == "setApprovalPolicy" && call.identity.via == Via::Local;
         if !endpoint.needs_two() || in_need || !self.operations.access.approval_policy().required {
             return Ok(None);
@@ -50,11 +51,11 @@ impl Api {
         Err(waits(self.operations.access.ask_approval(approval, request).await?))
     }
 
-    /// A change that was approved has come to nothing: it may be tried again.
+    /// Makes an approval usable again after its change failed.
     pub(super) async fn give_back(&self, id: u64) {
         let (from, to) = (ApprovalState::Used, ApprovalState::Approved);
         if let Err(error) = self.operations.access.turn_approval(id, from, to).await {
-            tracing::warn!(id, %error, "an approval is used up, though its change failed");
+            tracing::warn!(id, %error, "cannot reinstate the approval of a failed change");
         }
     }
 }

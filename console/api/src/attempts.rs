@@ -1,24 +1,24 @@
-//! Wrong passwords: whoever gives many of them waits longer and longer. Plain and synchronous.
+//! Login rate limiting: exponential backoff after failed password attempts. No I/O.
 
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
 };
 
-/// Wrong passwords for one user before one has to wait.
+/// Failed attempts for one user before backoff starts.
 const FREE_OF_USER: u32 = 5;
-/// Wrong passwords from one address before one has to wait.
+/// Failed attempts from one address before backoff starts.
 const FREE_OF_ADDRESS: u32 = 20;
-/// The first wait; each further wrong password doubles it.
+/// Initial backoff; each further failure doubles it.
 const WAIT_MIN: Duration = Duration::from_secs(1);
-/// The longest wait for a user: nobody shuts another out for long.
+/// Maximum backoff, kept short so that an attacker cannot lock a user out for long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// A name or an address without wrong passwords for so long begins anew.
+/// The failure count of a user or address resets after this long without a failure.
 const FORGET: Duration = Duration::from_secs(900);
-/// Names and addresses that are remembered.
+/// Maximum number of user names and addresses tracked.
 const KNOWN_MAX: usize = 10_000;
 
-/// What is remembered of wrong passwords.
+/// Failed login attempts, by user name and by address.
 #[derive(Debug, Default)]
 pub struct Attempts {
     known: HashMap<String, Record>,
@@ -32,7 +32,7 @@ struct Record {
 }
 
 impl Attempts {
-    /// How long somebody has to wait before the next attempt; None when they may try.
+    /// Returns the time until the next attempt is allowed; `None` if it is allowed now.
     pub fn wait(&self, user: &str, address: &str, now: Instant) -> Option<Duration> {
         let until = [key_of_user(user), key_of_address(address)]
             .iter()
@@ -42,14 +42,14 @@ impl Attempts {
         until.checked_duration_since(now).filter(|wait| !wait.is_zero())
     }
 
-    /// Notes a wrong password.
+    /// Records a failed attempt.
     pub fn wrong(&mut self, user: &str, address: &str, now: Instant) {
         self.note(key_of_user(user), FREE_OF_USER, now);
         self.note(key_of_address(address), FREE_OF_ADDRESS, now);
     }
 
-    /// Notes a right one. The address keeps its record: one right password of one's own does not make
-    /// guesses at others' free.
+    /// Records a successful login. The address keeps its failure count, so that logging in to one
+    /// account does not allow more guesses at others.
     pub fn right(&mut self, user: &str) {
         self.known.remove(&key_of_user(user));
     }
@@ -57,7 +57,7 @@ impl Attempts {
     fn note(&mut self, key: String, free: u32, now: Instant) {
         if self.known.len() >= KNOWN_MAX && !self.known.contains_key(&key) {
             self.known.retain(|_, record| now.duration_since(record.last) < FORGET);
-            // Still full: somebody invents names. The address's own record slows them down.
+            // Still full, probably of made-up names. The per-address record limits those.
             if self.known.len() >= KNOWN_MAX {
                 return;
             }

@@ -1,4 +1,4 @@
-//! One call of an operation, and its answer.
+//! The request context passed to API handlers, and their response type.
 
 use crate::{Api, endpoint, identity::Identity};
 use axum::{
@@ -15,9 +15,9 @@ use shardline_model::access::Scope;
 use shardline_operations::{Operations, statistics::live::Sight};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-/// The longest text that is noted of a state, in bytes.
+/// Maximum length of a state recorded in the audit log, in bytes.
 const NOTED_BYTES_MAX: usize = 2_048;
-/// What is never noted.
+/// JSON fields that are masked in the audit log.
 const SECRETS: [&str; 10] = [
     "password",
     "old",
@@ -26,23 +26,23 @@ const SECRETS: [&str; 10] = [
     "link",
     "csrf",
     "url",
-    // A `cluster.yaml` may have passwords in it, and what it refers to mostly is one.
+    // A `cluster.yaml` may contain passwords, and the values it references are mostly passwords.
     "yaml",
     "variables",
     "password_files",
 ];
 
-/// One call.
+/// One API request.
 pub struct Call {
-    /// What all calls share.
+    /// State shared by all requests.
     pub(super) api: Arc<Api>,
-    /// The operationId.
+    /// The `operationId` of the endpoint.
     pub operation: &'static str,
-    /// Who calls. Somebody without a scope where an operation is for anyone.
+    /// The caller. An anonymous caller of a public endpoint has no scopes.
     pub identity: Identity,
-    /// The caller's address.
+    /// The caller's IP address.
     pub source: IpAddr,
-    /// The secret of the caller's session.
+    /// The secret from the caller's session cookie, if any.
     pub(super) session_key: Option<String>,
     /// Path parameters, by name.
     pub path: BTreeMap<&'static str, String>,
@@ -52,7 +52,7 @@ pub struct Call {
     pub(super) notes: Mutex<Notes>,
 }
 
-/// What is noted of a change.
+/// Details of a change that its handler supplies for the audit log.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     pub(super) target: Option<String>,
@@ -60,28 +60,28 @@ pub(super) struct Notes {
     pub(super) after: Option<String>,
 }
 
-/// An answer.
+/// A handler's response.
 #[derive(Debug)]
 pub enum Reply {
-    /// A value.
+    /// A status code and a JSON body.
     Json(StatusCode, Value),
-    /// Something else.
+    /// Any other response, such as an event stream.
     Other(Response),
 }
 
 impl Reply {
-    /// 200 and a value.
+    /// Builds a 200 response with a JSON body.
     ///
     /// # Errors
-    /// It cannot be written as JSON.
+    /// The value cannot be serialized.
     pub fn of(value: &impl Serialize) -> Result<Self, OperationError> {
         Self::with(StatusCode::OK, value)
     }
 
-    /// 202: there is a job now.
+    /// Builds a 202 response, for a request that started a job.
     ///
     /// # Errors
-    /// It cannot be written as JSON.
+    /// The value cannot be serialized.
     pub fn accepted(value: &impl Serialize) -> Result<Self, OperationError> {
         Self::with(StatusCode::ACCEPTED, value)
     }
@@ -103,56 +103,56 @@ impl IntoResponse for Reply {
 }
 
 impl Call {
-    /// The operations.
+    /// Returns the cluster operations of this process.
     pub fn operations(&self) -> Arc<Operations> {
         self.api.operations.clone()
     }
 
-    /// A part of the path.
+    /// Returns a path parameter.
     ///
     /// # Errors
-    /// The table of operations has no such part: a mistake of ours.
+    /// The endpoint's path has no such parameter, which is a bug.
     pub fn part(&self, name: &str) -> Result<&str, OperationError> {
         let part = self.path.get(name).map(String::as_str);
-        part.ok_or_else(|| OperationError::failed("path", format!("the path has no {name}")))
+        part.ok_or_else(|| OperationError::failed("path", format!("no path parameter {name}")))
     }
 
-    /// A part of the path that is a number.
+    /// Returns a numeric path parameter.
     ///
     /// # Errors
-    /// It is none.
+    /// The value is not a number.
     pub fn number(&self, name: &str) -> Result<u64, OperationError> {
         let text = self.part(name)?;
-        text.parse().map_err(|_| OperationError::usage(format!("{text:?} is no number")))
+        text.parse().map_err(|_| OperationError::usage(format!("{text:?} is not a number")))
     }
 
-    /// A parameter behind the question mark.
+    /// Returns a query parameter; `None` if it is absent or empty.
     pub fn query(&self, name: &str) -> Option<&str> {
         self.query.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
-    /// The same as a number within bounds.
+    /// Returns a query parameter as a number from 1 to `max`, or `usual` if it is absent.
     ///
     /// # Errors
-    /// It is no number, or beyond them.
+    /// The value is not a number or is out of range.
     pub fn query_number(&self, name: &str, usual: u64, max: u64) -> Result<u64, OperationError> {
         let Some(text) = self.query(name) else { return Ok(usual) };
         let number = text.parse().ok().filter(|number| (1..=max).contains(number));
         number.ok_or_else(|| {
-            OperationError::usage(format!("{name} is a number from 1 to {max}, not {text:?}"))
+            OperationError::usage(format!("{name} must be a number from 1 to {max}, not {text:?}"))
         })
     }
 
-    /// The body; an empty one is the default.
+    /// Parses the JSON body. An empty body yields the default value.
     ///
     /// # Errors
-    /// It is not what is asked for.
+    /// The body does not deserialize as `T`.
     pub fn body<T: DeserializeOwned + Default>(&self) -> Result<T, OperationError> {
         if self.body.is_empty() || *self.body == *b"null" {
             return Ok(T::default());
         }
         serde_json::from_slice(&self.body)
-            .map_err(|error| OperationError::usage(format!("the request: {error}")))
+            .map_err(|error| OperationError::usage(format!("invalid request body: {error}")))
     }
 
     /// Whether the caller has a scope.
@@ -160,7 +160,7 @@ impl Call {
         self.identity.scopes.contains(&scope)
     }
 
-    /// How much of statements the caller may see.
+    /// Returns how much statement detail the caller may see.
     pub fn sight(&self) -> Sight {
         match (self.may(Scope::Statements), self.may(Scope::Values)) {
             (true, true) => Sight::Values,
@@ -169,35 +169,35 @@ impl Call {
         }
     }
 
-    /// Notes what is changed.
+    /// Sets the target of the change for the audit log.
     pub fn note_target(&self, target: &str) {
         self.notes.lock().target = Some(target.to_owned());
     }
 
-    /// Notes how something was.
+    /// Records the state before the change for the audit log.
     pub fn note_before(&self, state: &impl Serialize) {
         self.notes.lock().before = serde_json::to_value(state).ok().map(|state| noted(&state));
     }
 
-    /// Notes how it is now.
+    /// Records the state after the change for the audit log.
     pub fn note_after(&self, state: &impl Serialize) {
         self.notes.lock().after = serde_json::to_value(state).ok().map(|state| noted(&state));
     }
 }
 
-/// A query's parameters.
+/// Parses a query string.
 pub(super) fn parameters(query: Option<&str>) -> Result<BTreeMap<String, String>, OperationError> {
     let mut all = BTreeMap::new();
     for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let wrong = || OperationError::usage(format!("the query {pair:?} is not understood"));
+        let wrong = || OperationError::usage(format!("invalid query parameter {pair:?}"));
         let value = endpoint::decoded(&value.replace('+', " ")).ok_or_else(wrong)?;
         all.insert(endpoint::decoded(name).ok_or_else(wrong)?, value);
     }
     Ok(all)
 }
 
-/// A state as it is noted: without secrets, and not too long.
+/// Formats a state for the audit log, with secrets masked and the length capped.
 pub(super) fn noted(state: &Value) -> String {
     let text = masked(state).to_string();
     if text.len() <= NOTED_BYTES_MAX {

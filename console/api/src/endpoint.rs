@@ -1,5 +1,5 @@
-//! One operation of the API: its name, its path, who may call it, the command that does the same, and what
-//! runs it. The table of all of them is what is routed, documented and tested: there is no way past it.
+//! Describes one API endpoint: its id, path, access rule, equivalent CLI command and handler.
+//! Routing, documentation and tests all use the endpoint table, so nothing can bypass it.
 
 use crate::call::{Call, Reply};
 use axum::http::Method;
@@ -9,69 +9,69 @@ use shardline_admin::error::OperationError;
 use shardline_model::access::Scope;
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc};
 
-/// What comes of a call.
+/// The future that a handler returns.
 pub type Outcome = Pin<Box<dyn Future<Output = Result<Reply, OperationError>> + Send>>;
-/// What runs a call.
+/// The function that handles a request.
 pub type Handler = Arc<dyn Fn(Arc<Call>) -> Outcome + Send + Sync>;
-/// The schema of a body.
+/// Generates the JSON Schema of a request or response body.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// Who may call.
+/// The access rule of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Everybody, also who is not known: to log in.
+    /// No authentication required; used for login.
     Anyone,
-    /// Everybody who is known.
+    /// Any authenticated caller.
     Known,
-    /// Who has one of these.
+    /// Callers with at least one of these scopes.
     Any(&'static [Scope]),
 }
 
-/// A parameter behind the question mark.
+/// A query parameter of an endpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryParameter {
-    /// Its name.
+    /// Parameter name.
     pub name: &'static str,
     /// `string` or `integer`.
     pub kind: &'static str,
-    /// What it is.
+    /// Description for the API reference.
     pub text: &'static str,
 }
 
-/// One operation.
+/// One API endpoint.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// The operationId.
+    /// The `operationId`.
     pub id: &'static str,
     /// GET or POST.
     pub method: Method,
-    /// Behind `/api/v1`, with parts like `{name}`; the last part may end with a colon and a verb.
+    /// Path under `/api/v1`, with parameters such as `{name}`. It may end in `:verb`.
     pub path: &'static str,
-    /// Who may call it.
+    /// Access rule.
     pub rule: Rule,
-    /// The command that does the same.
+    /// Equivalent CLI command.
     pub cli: &'static str,
-    /// What it does, in a line.
+    /// One-line summary for the API reference.
     pub summary: &'static str,
-    /// What may stand behind the question mark.
+    /// Accepted query parameters.
     pub query: &'static [QueryParameter],
-    /// What is sent.
+    /// Schema of the request body, if there is one.
     pub takes: Option<SchemaOf>,
-    /// What is answered.
+    /// Schema of the response body.
     pub answers: SchemaOf,
-    /// The status of success.
+    /// HTTP status on success.
     pub status: u16,
-    /// Whether it is noted in the audit log.
+    /// Whether requests are recorded in the audit log.
     pub audited: bool,
-    /// Whether one person is enough, also where the cluster wants two for changes.
+    /// Whether the endpoint is exempt from two-person approval.
     pub alone: bool,
-    /// Whether an Idempotency-Key is understood.
+    /// Whether the endpoint honors the `Idempotency-Key` header.
     pub keyed: bool,
-    /// Whether it answers before the cluster is ready.
+    /// Whether the endpoint is available before the cluster is ready.
     pub early: bool,
-    /// Whether it goes on for as long as the caller listens.
+    /// Whether the response is an event stream.
     pub streams: bool,
-    /// What runs it.
+    /// Request handler.
     pub handler: Handler,
 }
 
@@ -82,7 +82,7 @@ impl std::fmt::Debug for Endpoint {
 }
 
 impl Endpoint {
-    /// Something that is read.
+    /// Defines a GET endpoint.
     pub fn get<A: JsonSchema, F>(
         id: &'static str,
         path: &'static str,
@@ -112,7 +112,7 @@ impl Endpoint {
         }
     }
 
-    /// Something that is done; it is noted.
+    /// Defines a POST endpoint, audited by default.
     pub fn post<T: JsonSchema, A: JsonSchema, F>(
         id: &'static str,
         path: &'static str,
@@ -130,68 +130,68 @@ impl Endpoint {
         }
     }
 
-    /// The command that does the same.
+    /// Sets the equivalent CLI command.
     pub fn cli(mut self, cli: &'static str) -> Self {
         self.cli = cli;
         self
     }
 
-    /// What it does.
+    /// Sets the one-line summary.
     pub fn does(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
     }
 
-    /// What may stand behind the question mark.
+    /// Sets the accepted query parameters.
     pub fn query(mut self, query: &'static [QueryParameter]) -> Self {
         self.query = query;
         self
     }
 
-    /// It makes a job: 202, and an Idempotency-Key is understood.
+    /// Marks the endpoint as starting a job: it returns 202 and honors `Idempotency-Key`.
     pub fn makes_job(mut self) -> Self {
         (self.status, self.keyed) = (202, true);
         self
     }
 
-    /// An Idempotency-Key is understood.
+    /// Makes the endpoint honor `Idempotency-Key`.
     pub fn keyed(mut self) -> Self {
         self.keyed = true;
         self
     }
 
-    /// It changes nothing, though it is a POST.
+    /// Excludes a POST endpoint from automatic auditing, typically because it changes nothing.
     pub fn unnoted(mut self) -> Self {
         self.audited = false;
         self
     }
 
-    /// One person is enough for it.
+    /// Exempts the endpoint from two-person approval.
     pub fn alone(mut self) -> Self {
         self.alone = true;
         self
     }
 
-    /// Whether it is a change that two people may be wanted for.
+    /// Whether the endpoint requires two-person approval when that is enabled.
     pub fn needs_two(&self) -> bool {
         let changes = |scope: &Scope| matches!(scope, Scope::Change | Scope::Access);
         let rule = matches!(self.rule, Rule::Any(scopes) if scopes.iter().any(changes));
         self.audited && !self.alone && rule
     }
 
-    /// It answers before the cluster is ready.
+    /// Makes the endpoint available before the cluster is ready.
     pub fn early(mut self) -> Self {
         self.early = true;
         self
     }
 
-    /// It goes on for as long as the caller listens.
+    /// Marks the response as an event stream.
     pub fn streams(mut self) -> Self {
         self.streams = true;
         self
     }
 
-    /// The values of the path's parts when the path is this one's.
+    /// Returns the path parameters if `path` matches this endpoint.
     pub fn matches(&self, path: &str) -> Option<BTreeMap<&'static str, String>> {
         let (mine, verb) = match self.path.rsplit_once(':') {
             Some((mine, verb)) => (mine, Some(verb)),
@@ -218,7 +218,7 @@ impl Endpoint {
         }
     }
 
-    /// The names of the path's parts.
+    /// Returns the names of the path parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &'static str> {
         let path = self.path.rsplit_once(':').map_or(self.path, |(path, _)| path);
         path.split('/').filter_map(name_of)
@@ -229,7 +229,7 @@ fn name_of(part: &'static str) -> Option<&'static str> {
     part.strip_prefix('{')?.strip_suffix('}')
 }
 
-/// A part of a path or of a query, without percent signs.
+/// Percent-decodes a path segment or a query component.
 pub(super) fn decoded(text: &str) -> Option<String> {
     let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
     let is_valid = text.split('%').skip(1).all(is_escape);

@@ -1,4 +1,4 @@
-//! The way of every call: who is it, may they, is it what they saw, is it noted - and only then is it done.
+//! The pipeline for every request: authentication, authorization, `If-Match`, audit, handler.
 
 use crate::{
     Api, Refused,
@@ -25,15 +25,15 @@ use std::{
     time::Instant,
 };
 
-/// The largest request, in bytes: a plan lists all that moves.
+/// Maximum request size, in bytes. A rebalance plan lists every move, so it can be large.
 const BODY_BYTES_MAX: usize = 16 << 20;
-/// The cookie of a session.
+/// Name of the session cookie.
 pub(super) const COOKIE: &str = "shardline_session";
-/// What changes of a session bring along.
+/// Header that carries the CSRF token in a session's POST requests.
 const CSRF: &str = "x-csrf-token";
 
 impl Api {
-    /// Answers one request.
+    /// Handles one request.
     pub(super) async fn answer(self: Arc<Self>, from: SocketAddr, request: Request) -> Response {
         let outcome = self.clone().pass(from, request).await;
         let mut response = match outcome {
@@ -69,7 +69,7 @@ impl Api {
         if !endpoint.early && !self.readiness.get() {
             let error =
                 OperationError::unavailable("not_ready", "the cluster is starting or stopping");
-            return Err(error.hint("try again in a moment"));
+            return Err(error.hint("retry shortly"));
         }
         check_rule(&endpoint, &identity)?;
         if parts.method == Method::POST {
@@ -83,10 +83,10 @@ impl Api {
         let query = call::parameters(parts.uri.query())?;
         let known = |name: &&String| endpoint.query.iter().any(|known| known.name == *name);
         if let Some(unknown) = query.keys().find(|name| !known(name)) {
-            return Err(OperationError::usage(format!("there is no parameter {unknown:?}")));
+            return Err(OperationError::usage(format!("unknown query parameter {unknown:?}")));
         }
         let body = to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| {
-            OperationError::usage(format!("the request has more than {BODY_BYTES_MAX} bytes"))
+            OperationError::usage(format!("the request body exceeds {BODY_BYTES_MAX} bytes"))
         })?;
         let call = Arc::new(Call {
             api: self.clone(),
@@ -101,7 +101,8 @@ impl Api {
         });
         match key_of(headers, &endpoint)? {
             Some(key) => {
-                // To its end also when the caller goes away: the key would stay taken.
+                // Spawned so that it completes if the caller disconnects; else the key stays in
+                // use.
                 let done = tokio::spawn(self.once(key, endpoint, call)).await;
                 done.unwrap_or_else(|error| Err(broken(&error)))
             }
@@ -109,7 +110,7 @@ impl Api {
         }
     }
 
-    /// The operation of a path.
+    /// Finds the endpoint for a method and path.
     fn find(
         &self,
         method: &Method,
@@ -125,20 +126,20 @@ impl Api {
         }
         Err(match allowed {
             Some(allowed) => {
-                let message = format!("{path} takes {allowed}, not {method}");
+                let message = format!("{path} requires {allowed}, not {method}");
                 OperationError::new(Problem::Method, "method", message)
             }
-            None => OperationError::not_found("path", format!("{path} in the API"))
-                .hint("/openapi.json lists all"),
+            None => OperationError::not_found("endpoint", format!("/api/v1{path}"))
+                .hint("see /openapi.json for all endpoints"),
         })
     }
 
-    /// On the loopback no page of another site may call this by a name of its own that leads here.
+    /// Prevents DNS rebinding: on loopback, the `Host` header must name this machine.
     fn check_host(&self, headers: &HeaderMap) -> Result<(), OperationError> {
         if self.settings.beyond_loopback || is_local_host(headers) {
             return Ok(());
         }
-        let message = "the API is for this machine: call it by 127.0.0.1 or localhost";
+        let message = "the API accepts only local requests: use 127.0.0.1 or localhost";
         Err(OperationError::new(Problem::Usage, "host", message))
     }
 
@@ -149,15 +150,15 @@ impl Api {
     ) -> Result<Identity, OperationError> {
         if let Some(token) = bearer(headers) {
             return self.of_token(token).ok_or_else(|| {
-                unauthenticated("the token is not known, or has ended")
-                    .hint("make another one: shardline token add NAME --scope read")
+                unauthenticated("invalid or expired token")
+                    .hint("create a new one: shardline token add NAME --scope read")
             });
         }
         let session = session_key.and_then(|key| self.of_session(key));
         session.ok_or_else(|| {
-            unauthenticated("nobody is logged in").hint(
-                "POST /api/v1/login, or a token in the header Authorization: Bearer; \
-                 `shardline console` prints a link",
+            unauthenticated("authentication required").hint(
+                "log in with POST /api/v1/login or send an Authorization: Bearer token; \
+                 `shardline console` prints a login link",
             )
         })
     }
@@ -199,19 +200,19 @@ impl Api {
         Some(identity)
     }
 
-    /// Whether somebody may call an operation.
+    /// Whether `identity` may call the endpoint with this `operationId`.
     pub(super) fn may(&self, identity: &Identity, operation: &str) -> bool {
         let endpoint = self.endpoints.iter().find(|endpoint| endpoint.id == operation);
         endpoint.is_some_and(|endpoint| check_rule(endpoint, identity).is_ok())
     }
 
-    /// Whether the caller of something beside the API has a scope.
+    /// Whether the caller has a scope; used by routes outside the API.
     pub(crate) fn permits(&self, headers: &HeaderMap, scope: Scope) -> bool {
         let identity = self.identify(headers, cookie(headers));
         identity.is_ok_and(|identity| identity.has_any(&[scope]))
     }
 
-    /// Whether the catalog is what the caller saw.
+    /// Checks `If-Match` against the catalog version.
     fn check_match(&self, headers: &HeaderMap) -> Result<(), OperationError> {
         let Some(wanted) = headers.get(header::IF_MATCH) else { return Ok(()) };
         let epoch = self.operations.access.plans_epoch();
@@ -221,12 +222,12 @@ impl Api {
         if fits {
             return Ok(());
         }
-        let message = format!("the catalog is version {epoch} by now, not {wanted}");
+        let message = format!("the catalog is now at version {epoch}, not {wanted}");
         Err(OperationError::new(Problem::Mismatch, "stale", message)
-            .hint("look again, then decide again"))
+            .hint("review the current state, then retry"))
     }
 
-    /// Runs what has a key once, and answers the same again.
+    /// Runs a request once per idempotency key, and replays the stored response to retries.
     async fn once(
         self: Arc<Self>,
         key: String,
@@ -243,13 +244,13 @@ impl Api {
                 return Ok(Reply::Json(status, value));
             }
             Begun::Running => {
-                let message = "the request with this Idempotency-Key is still being done";
+                let message = "a request with this Idempotency-Key is still in progress";
                 return Err(OperationError::precondition("in_progress", message));
             }
             Begun::Other => {
-                let message = "this Idempotency-Key was used for another request";
+                let message = "this Idempotency-Key was used for a different request";
                 return Err(OperationError::precondition("key_reused", message)
-                    .hint("take a new key for a new request"));
+                    .hint("use a new key for each new request"));
             }
         }
         let outcome = self.clone().run(endpoint, call).await;
@@ -263,8 +264,8 @@ impl Api {
         outcome
     }
 
-    /// Does it. What changes something is noted before and after, and runs to its end also when the caller
-    /// goes away.
+    /// Runs the handler. An audited request is logged before and after, and runs to completion even
+    /// if the caller disconnects.
     async fn run(
         self: Arc<Self>,
         endpoint: Endpoint,
@@ -300,7 +301,7 @@ impl Api {
             after: None,
             detail,
         };
-        // Nothing is done that could not be noted.
+        // If the audit entry cannot be written, the request does not run.
         self.operations.access.note(note.clone()).await?;
         let outcome = match self.admit(endpoint, &call, &note).await {
             Ok(approval) => {
@@ -329,15 +330,15 @@ impl Api {
             }
         }
         if let Err(error) = self.operations.access.note(note).await {
-            // The line before says that it was asked for.
-            tracing::error!(operation = endpoint.id, %error, "what became of it is not in the audit log");
+            // The preceding entry still records the request.
+            tracing::error!(operation = endpoint.id, %error, "cannot audit the outcome");
         }
         outcome
     }
 }
 
 fn broken(error: &tokio::task::JoinError) -> OperationError {
-    OperationError::failed("broken_off", format!("the operation broke off: {error}"))
+    OperationError::failed("broken_off", format!("the operation was aborted: {error}"))
 }
 
 fn nobody() -> Identity {
@@ -365,9 +366,9 @@ fn check_rule(endpoint: &Endpoint, identity: &Identity) -> Result<(), OperationE
         Rule::Any(scopes) => scopes,
     };
     let names: Vec<&str> = scopes.iter().map(|scope| scope.name()).collect();
-    let message = format!("{} ({}) may not do this", identity.user, identity.role);
+    let message = format!("permission denied for user {} (role {})", identity.user, identity.role);
     Err(OperationError::new(Problem::Forbidden, "forbidden", message)
-        .hint(format!("it needs the scope {}", names.join(" or "))))
+        .hint(format!("required scope: {}", names.join(" or "))))
 }
 
 fn check_json(headers: &HeaderMap) -> Result<(), OperationError> {
@@ -376,11 +377,11 @@ fn check_json(headers: &HeaderMap) -> Result<(), OperationError> {
     if kind.is_some_and(json) {
         return Ok(());
     }
-    let message = "requests are JSON: send Content-Type: application/json";
+    let message = "the request must be JSON: send Content-Type: application/json";
     Err(OperationError::new(Problem::Usage, "content_type", message))
 }
 
-/// Browsers tell where a request comes from. What comes from another site is refused, whatever it carries.
+/// Rejects requests that the browser marks as cross-origin, whatever credentials they carry.
 fn check_origin(headers: &HeaderMap) -> Result<(), OperationError> {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let host = text("host").unwrap_or_default();
@@ -390,7 +391,7 @@ fn check_origin(headers: &HeaderMap) -> Result<(), OperationError> {
     let foreign_site =
         text("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
     if foreign_origin || foreign_site {
-        return Err(csrf("the request comes from another site"));
+        return Err(csrf("cross-origin requests are not allowed"));
     }
     Ok(())
 }
@@ -400,12 +401,12 @@ fn check_csrf(headers: &HeaderMap, identity: &Identity) -> Result<(), OperationE
     if !told.is_empty() && secret::same(&secret::hash(told), &secret::hash(&identity.csrf)) {
         return Ok(());
     }
-    Err(csrf("the header X-CSRF-Token is missing or wrong"))
+    Err(csrf("the X-CSRF-Token header is missing or invalid"))
 }
 
 fn csrf(message: &str) -> OperationError {
     OperationError::new(Problem::Forbidden, "csrf", message)
-        .hint("GET /api/v1/session tells the value; pages of other sites may not call this")
+        .hint("GET /api/v1/session returns the token; other sites may not call this API")
 }
 
 fn key_of(headers: &HeaderMap, endpoint: &Endpoint) -> Result<Option<String>, OperationError> {
@@ -413,7 +414,7 @@ fn key_of(headers: &HeaderMap, endpoint: &Endpoint) -> Result<Option<String>, Op
         return Ok(None);
     };
     let key = key.to_str().ok().filter(|key| (1..=128).contains(&key.len()));
-    let wrong = || OperationError::usage("an Idempotency-Key has 1 to 128 printable characters");
+    let wrong = || OperationError::usage("Idempotency-Key must be 1 to 128 printable characters");
     key.map(|key| Some(key.to_owned())).ok_or_else(wrong)
 }
 

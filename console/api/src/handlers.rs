@@ -1,4 +1,4 @@
-//! Every operation of the API, by what it is about.
+//! All API endpoints, grouped by topic.
 
 pub mod access;
 pub mod alarms;
@@ -18,7 +18,7 @@ mod zones;
 
 use crate::endpoint::Endpoint;
 
-/// All of them. Where two paths fit a request, the first one is taken.
+/// Returns all endpoints. If two paths match a request, the first one wins.
 pub fn all() -> Vec<Endpoint> {
     [
         session::table(),
@@ -40,7 +40,7 @@ pub fn all() -> Vec<Endpoint> {
     .concat()
 }
 
-/// What has nothing to tell.
+/// An empty request or response body.
 #[derive(
     Clone,
     Copy,

@@ -1,11 +1,11 @@
-//! The headers that make browsers careful: no script but ours, no frame around us, nothing kept, nothing told.
+//! Browser security headers: no third-party scripts, no framing, no caching and no referrer.
 
 use axum::{
     http::{HeaderName, HeaderValue, header},
     response::Response,
 };
 
-/// What pages of the console may load: their own files alone, and no script or style that stands in a page.
+/// Lets console pages load only their own files, with no inline scripts or styles.
 pub(super) const CONTENT_SECURITY_POLICY: &str = "default-src 'self'; script-src 'self'; style-src 'self'; \
      img-src 'self' data:; font-src 'self'; connect-src 'self'; object-src 'none'; base-uri 'none'; \
      form-action 'self'; frame-ancestors 'none'";
@@ -20,7 +20,7 @@ const HEADERS: [(HeaderName, &str); 7] = [
     (HeaderName::from_static("permissions-policy"), "camera=(), geolocation=(), microphone=()"),
 ];
 
-/// Adds them. Answers are not kept unless they say how long they may be.
+/// Adds the security headers. A response without `Cache-Control` gets `no-store`.
 pub(super) async fn secure(mut response: Response) -> Response {
     let all = response.headers_mut();
     for (name, value) in HEADERS {

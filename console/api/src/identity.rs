@@ -1,30 +1,30 @@
-//! Who calls, how they are known, and what they may do.
+//! The caller's identity: user, authentication method and scopes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_model::access::{Role, Scope};
 
-/// Whoever may use the cluster's folder: not a user of the catalog.
+/// User name for callers with access to the cluster directory. It is not stored in the catalog.
 pub const LOCAL_USER: &str = "local";
-/// What statements of MySQL clients are noted as.
+/// Reserved user name for audit entries about statements from MySQL clients.
 pub const SQL_USER: &str = "sql";
 
-/// How somebody is known.
+/// The authentication method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Via {
-    /// A session that began with a password.
+    /// A session started with a password.
     Password,
-    /// A session that began with a link of one use.
+    /// A session started with a single-use login link.
     Link,
-    /// A token of a user.
+    /// A user's API token.
     Token,
-    /// The token in the cluster's folder.
+    /// The local token in the cluster directory.
     Local,
 }
 
 impl Via {
-    /// As it is written.
+    /// Returns the name used in JSON and in the audit log.
     pub fn name(self) -> &'static str {
         match self {
             Via::Password => "password",
@@ -34,7 +34,7 @@ impl Via {
         }
     }
 
-    /// Whether a browser sends what proves it by itself.
+    /// Whether the credential is a cookie, which browsers send automatically.
     pub(super) fn is_session(self) -> bool {
         match self {
             Via::Password | Via::Link => true,
@@ -43,51 +43,51 @@ impl Via {
     }
 }
 
-/// Who calls.
+/// The identity of a caller.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The name.
+    /// User name.
     pub user: String,
-    /// What they are.
+    /// The user's role.
     pub role: Role,
-    /// What they may do.
+    /// Scopes granted to this request.
     pub scopes: Vec<Scope>,
-    /// How they are known.
+    /// Authentication method.
     pub via: Via,
-    /// What changes of a session must bring along; empty without a session.
+    /// CSRF token that the session's POST requests must send; empty without a session.
     pub csrf: String,
-    /// When the session or the token ends.
+    /// Expiry time of the session or token, in Unix seconds; `None` if it never expires.
     pub expires_unix_s: Option<u64>,
 }
 
 impl Identity {
-    /// Somebody of a role.
+    /// Creates an identity with all the scopes of its role.
     pub fn new(user: &str, role: Role, via: Via) -> Self {
         let scopes = role.scopes().to_vec();
         let user = user.to_owned();
         Self { user, role, scopes, via, csrf: String::new(), expires_unix_s: None }
     }
 
-    /// Whether one of these is allowed.
+    /// Whether the caller has at least one of `scopes`.
     pub fn has_any(&self, scopes: &[Scope]) -> bool {
         scopes.iter().any(|scope| self.scopes.contains(scope))
     }
 }
 
-/// A session, as it is told to whoever has it.
+/// The caller's own session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionInfo {
-    /// Who.
+    /// User name.
     pub user: String,
-    /// What they are.
+    /// The user's role.
     pub role: String,
-    /// What they may do.
+    /// Granted scopes.
     pub scopes: Vec<String>,
-    /// For the header `X-CSRF-Token` of requests that change something.
+    /// Value to send in the `X-CSRF-Token` header of POST requests.
     pub csrf: String,
-    /// When it ends, in seconds since 1970.
+    /// Expiry time, in Unix seconds; null if it never expires.
     pub expires_unix_s: Option<u64>,
-    /// How they are known.
+    /// Authentication method.
     pub via: Via,
 }
 

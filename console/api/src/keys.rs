@@ -1,5 +1,5 @@
-//! Idempotency keys: a request that is sent again, since its answer was lost, is answered and not done again.
-//! Plain and synchronous.
+//! Idempotency keys: a request that is retried after a lost response gets the stored response
+//! instead of running again. No I/O.
 
 use serde_json::Value;
 use shardline_admin::secret::SecretHash;
@@ -8,39 +8,39 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long an answer is remembered.
+/// How long a response is stored.
 const LIFE: Duration = Duration::from_secs(3_600);
-/// Answers that are remembered; the oldest makes room.
+/// Maximum number of stored responses; the oldest is evicted first.
 const KEYS_MAX: usize = 1_000;
 
-/// What is known of a key.
+/// The state of an idempotency key when a request arrives.
 #[derive(Debug)]
 pub enum Begun {
-    /// Nothing: it is to be done.
+    /// The key is new, so the request should run.
     First,
-    /// It was done, with this status and answer.
+    /// The request already completed with this status and body.
     Again(u16, Value),
-    /// It is being done.
+    /// The request is still running.
     Running,
-    /// It was another request.
+    /// The key was used for a different request.
     Other,
 }
 
-/// What is to be remembered.
+/// What to store for a key when its request ends.
 #[derive(Debug)]
 pub enum Remembered {
-    /// It was done.
+    /// The request succeeded.
     Done {
-        /// The status.
+        /// HTTP status.
         status: u16,
-        /// The answer.
+        /// Response body.
         value: Value,
     },
-    /// It was not: it may be tried again.
+    /// Nothing is stored, so the request can be retried.
     Nothing,
 }
 
-/// All keys.
+/// The idempotency keys of this process.
 #[derive(Debug, Default)]
 pub struct Keys {
     known: HashMap<String, Known>,
@@ -54,7 +54,7 @@ struct Known {
 }
 
 impl Keys {
-    /// A request with a key begins.
+    /// Registers the start of a request. `asked` is the hash of the request.
     pub fn begin(&mut self, key: &str, asked: SecretHash, now: Instant) -> Begun {
         self.known.retain(|_, known| now.duration_since(known.since) < LIFE);
         if let Some(known) = self.known.get(key) {
@@ -75,7 +75,7 @@ impl Keys {
         Begun::First
     }
 
-    /// It ends.
+    /// Records the outcome of a request.
     pub fn end(&mut self, key: &str, remembered: Remembered) {
         match remembered {
             Remembered::Done { status, value } => {

@@ -1,6 +1,6 @@
-//! The HTTP API `/api/v1`: what operators do, in JSON, on the console port. One table names every operation with
-//! who may call it and the command that does the same ([`handlers::all`]); one gate lets calls through. Errors are
-//! as RFC 9457 has them, with a `code` for programs and a `hint` for people.
+//! The JSON HTTP API at `/api/v1`, served on the console port. One table ([`handlers::all`]) lists
+//! every endpoint with its access rule and CLI command, and one gate checks every request. Errors
+//! follow RFC 9457, with a machine-readable `code` and a human-readable `hint`.
 
 pub mod call;
 pub mod endpoint;
@@ -43,21 +43,21 @@ use shardline_operations::Operations;
 use std::{net::SocketAddr, sync::Arc, time::Instant};
 use tokio::sync::Semaphore;
 
-/// Streams of events at a time.
+/// Maximum number of concurrent event streams.
 const STREAMS_MAX: usize = 64;
 
-/// How the API is served.
+/// Settings of the API server.
 #[derive(Clone)]
 pub struct ApiSettings {
-    /// The hash of a token that may do everything, for whoever may read the file it is in.
+    /// Hash of the local token, which grants full access to anyone who can read its file.
     pub local_token: Option<SecretHash>,
-    /// Others than this machine may call; there is TLS then.
+    /// Whether the API accepts remote connections, in which case it uses TLS.
     pub beyond_loopback: bool,
-    /// Ends streams.
+    /// Shutdown signal that ends event streams.
     pub stop: Shutdown,
 }
 
-/// The API of a process.
+/// The API server state of one process.
 pub struct Api {
     operations: Arc<Operations>,
     readiness: Readiness,
@@ -67,7 +67,7 @@ pub struct Api {
     logins: Mutex<Logins>,
     attempts: Mutex<Attempts>,
     keys: Mutex<Keys>,
-    /// Places for streams of events.
+    /// Limits the number of concurrent event streams.
     streams: Arc<Semaphore>,
 }
 
@@ -78,10 +78,10 @@ impl std::fmt::Debug for Api {
 }
 
 impl Api {
-    /// The API over the operations of this process.
+    /// Creates the API for this process's operations.
     ///
     /// # Errors
-    /// There are no random bytes.
+    /// The random source failed.
     pub fn new(
         operations: Arc<Operations>,
         readiness: Readiness,
@@ -100,15 +100,15 @@ impl Api {
         }))
     }
 
-    /// A link of one use that logs the local user in: what stands behind `/?login=`.
+    /// Creates a single-use login link for the local user: the value after `/?login=`.
     ///
     /// # Errors
-    /// There are no random bytes.
+    /// The random source failed.
     pub fn login_link(&self) -> Result<String, OperationError> {
         self.logins.lock().link(Instant::now())
     }
 
-    /// The routes.
+    /// Returns the routes for `/api/v1` and `/openapi.json`.
     pub fn routes(self: Arc<Self>) -> Router {
         Router::new()
             .route("/api/v1/{*path}", any(answer))
@@ -117,7 +117,7 @@ impl Api {
     }
 }
 
-/// Puts the headers that browsers heed on every answer of these routes.
+/// Adds the browser security headers to every response of `routes`.
 pub fn secured(routes: Router) -> Router {
     routes.layer(middleware::map_response(headers::secure))
 }
@@ -134,24 +134,24 @@ async fn document(State(api): State<Arc<Api>>) -> Json<serde_json::Value> {
     Json(openapi::document(&api.endpoints))
 }
 
-/// An error, as it is sent.
+/// An error response, in RFC 9457 format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProblemDocument {
-    /// Always `about:blank`: `code` says what it is.
+    /// Always `about:blank`; `code` identifies the error.
     #[serde(rename = "type")]
     pub kind: String,
-    /// What kind of problem, in a word.
+    /// Short error title, derived from `code`.
     pub title: String,
-    /// The HTTP status.
+    /// HTTP status code.
     pub status: u16,
-    /// What went wrong.
+    /// Error message.
     pub detail: String,
-    /// The error itself.
+    /// The underlying error.
     #[serde(flatten)]
     pub error: OperationError,
 }
 
-/// An operation's error on its way out.
+/// An operation error that converts to an HTTP response.
 pub(crate) struct Refused(pub(crate) OperationError);
 
 impl From<OperationError> for Refused {

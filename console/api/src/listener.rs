@@ -1,4 +1,4 @@
-//! Where the HTTP port listens: plain on the loopback, by TLS beyond it.
+//! The HTTP port's listener: plain TCP is allowed on loopback, and TLS is required elsewhere.
 
 use axum::serve::Listener;
 use shardline_admin::exit::{Failure, Reason};
@@ -10,32 +10,32 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-/// Handshakes at a time.
+/// Maximum number of concurrent TLS handshakes.
 const HANDSHAKES_MAX: usize = 256;
-/// How long a handshake may take.
+/// Timeout of a TLS handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// Between two attempts to accept when the system has nothing left.
+/// Delay before retrying a failed `accept`, as when file descriptors run out.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The certificate of the HTTP port, as files.
+/// Paths of the HTTP port's TLS certificate and key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminTls {
-    /// The chain (PEM).
+    /// The certificate chain (PEM).
     pub certificate: PathBuf,
-    /// Its key (PEM).
+    /// The private key (PEM).
     pub key: PathBuf,
 }
 
-/// A port that is listened on.
+/// A bound listener for the HTTP port.
 pub enum AdminListener {
-    /// On the loopback.
+    /// Plain TCP, on loopback only.
     Plain(TcpListener),
-    /// With TLS.
+    /// TLS, on any address.
     Tls(TcpListener, TlsAcceptor),
 }
 
 impl AdminListener {
-    /// Whether what is said there is hidden from others.
+    /// Returns whether connections are encrypted.
     pub fn has_tls(&self) -> bool {
         match self {
             AdminListener::Plain(_) => false,
@@ -44,20 +44,23 @@ impl AdminListener {
     }
 }
 
-/// Listens.
+/// Binds the HTTP port.
 ///
 /// # Errors
-/// The address is taken, or is beyond the loopback and there is no certificate.
+/// The address is in use, or it is not a loopback address and there is no certificate.
 pub async fn listen(address: SocketAddr, tls: Option<&AdminTls>) -> Result<AdminListener, Failure> {
     let acceptor = tls.map(acceptor).transpose()?;
     if acceptor.is_none() && !address.ip().is_loopback() {
-        let message = format!("{address} is beyond this machine, and there is no certificate");
+        let message = format!(
+            "cannot listen on {address}: a non-loopback address requires a TLS certificate"
+        );
         return Err(Failure::new(Reason::Usage, message)
-            .hint("give --admin-tls-cert and --admin-tls-key, or listen on 127.0.0.1"));
+            .hint("pass --admin-tls-cert and --admin-tls-key, or listen on 127.0.0.1"));
     }
     let listener = TcpListener::bind(address).await.map_err(|error| {
         let holder = shardline_local::ports::holder(address.port());
-        let holder = holder.map_or_else(String::new, |holder| format!(", taken by {holder}"));
+        let holder =
+            holder.map_or_else(String::new, |holder| format!("; the port is in use by {holder}"));
         Failure::new(Reason::Failed, format!("cannot listen on {address}: {error}{holder}"))
     })?;
     Ok(match acceptor {
@@ -76,22 +79,25 @@ fn acceptor(tls: &AdminTls) -> Result<TlsAcceptor, Failure> {
     let config =
         shardline_wire::tls::server_config(&chain_pem, &key_pem, None).map_err(|error| {
             let path = tls.certificate.display();
-            Failure::new(Reason::Usage, format!("the certificate {path}: {}", chain(&error)))
+            Failure::new(
+                Reason::Usage,
+                format!("cannot load the certificate {path}: {}", chain(&error)),
+            )
         })?;
     Ok(TlsAcceptor::from(config))
 }
 
-/// Connections whose handshake is over. Slow ones hold nobody up.
+/// Yields connections that have completed the TLS handshake. A slow one does not block others.
 pub struct TlsListener {
     address: SocketAddr,
     ready: mpsc::Receiver<(TlsStream<TcpStream>, SocketAddr)>,
 }
 
 impl TlsListener {
-    /// Accepts from now on, until this is dropped.
+    /// Starts accepting connections until the listener is dropped.
     ///
     /// # Errors
-    /// The system does not say where it listens.
+    /// The socket's local address cannot be determined.
     pub fn new(listener: TcpListener, acceptor: TlsAcceptor) -> io::Result<Self> {
         let (sender, ready) = mpsc::channel(1);
         let address = listener.local_addr()?;
@@ -114,7 +120,7 @@ async fn accept(
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "the HTTP port cannot accept");
+                tracing::warn!(%error, "cannot accept a connection on the HTTP port");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
@@ -123,10 +129,10 @@ async fn accept(
         tokio::spawn(async move {
             let _turn = turn;
             match tokio::time::timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await {
-                // The listener may be gone.
+                // The listener may have been dropped.
                 Ok(Ok(stream)) => drop(sender.send((stream, from)).await),
-                Ok(Err(error)) => tracing::debug!(%from, %error, "a handshake failed"),
-                Err(_) => tracing::debug!(%from, "a handshake took too long"),
+                Ok(Err(error)) => tracing::debug!(%from, %error, "TLS handshake failed"),
+                Err(_) => tracing::debug!(%from, "TLS handshake timed out"),
             }
         });
     }
@@ -139,7 +145,7 @@ impl Listener for TlsListener {
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         match self.ready.recv().await {
             Some(accepted) => accepted,
-            // The task ends only after this is dropped.
+            // The accept task ends only after this listener is dropped.
             None => std::future::pending().await,
         }
     }

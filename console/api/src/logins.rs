@@ -1,5 +1,5 @@
-//! Sessions of browsers, and links of one use that begin one. Kept by this process alone: whoever is logged in
-//! here logs in again elsewhere, and after a restart. Plain and synchronous.
+//! Browser sessions and single-use login links. They are held in this process's memory, so users
+//! must log in again on another process and after a restart. No I/O.
 
 use crate::identity::Via;
 use shardline_admin::{
@@ -12,33 +12,33 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a session lasts.
+/// Session lifetime.
 pub const SESSION_LIFE: Duration = Duration::from_secs(12 * 3_600);
-/// How long a link can be used.
+/// Login link lifetime.
 pub const LINK_LIFE: Duration = Duration::from_secs(15 * 60);
-/// Sessions at a time; the one that ends first makes room.
+/// Maximum number of sessions; the one that expires first is evicted.
 const SESSIONS_MAX: usize = 4_096;
-/// Links at a time; the oldest makes room.
+/// Maximum number of outstanding links; the oldest is evicted.
 const LINKS_MAX: usize = 16;
 
-/// A session.
+/// A browser session.
 #[derive(Clone, Debug)]
 pub struct LoginSession {
-    /// Who.
+    /// User name.
     pub user: String,
-    /// How it began.
+    /// How the user logged in.
     pub via: Via,
-    /// What changes must bring along.
+    /// CSRF token that POST requests must send.
     pub csrf: String,
-    /// The user as it was then: a later one ends the session. None for the local user.
+    /// Version of the user record; a newer one ends the session. `None` for the local user.
     pub since: Option<Epoch>,
-    /// When it ends.
+    /// Expiry time.
     pub ends: Instant,
-    /// The same in seconds since 1970.
+    /// Expiry time, in Unix seconds.
     pub ends_unix_s: u64,
 }
 
-/// All sessions and links.
+/// The sessions and login links of this process.
 #[derive(Debug, Default)]
 pub struct Logins {
     sessions: HashMap<SecretHash, LoginSession>,
@@ -46,10 +46,10 @@ pub struct Logins {
 }
 
 impl Logins {
-    /// Begins a session; its secret is told once.
+    /// Starts a session and returns its secret, of which only the hash is stored.
     ///
     /// # Errors
-    /// There are no random bytes.
+    /// The random source failed.
     pub fn begin(
         &mut self,
         user: &str,
@@ -78,7 +78,7 @@ impl Logins {
         Ok((key, session))
     }
 
-    /// The session of a secret.
+    /// Finds the unexpired session with this secret.
     pub fn find(&self, key: &str, now: Instant) -> Option<&LoginSession> {
         self.sessions.get(&secret::hash(key)).filter(|session| session.ends > now)
     }
@@ -88,17 +88,17 @@ impl Logins {
         self.sessions.remove(&secret::hash(key));
     }
 
-    /// The user has changed by the session's own doing: it goes on, the others of the user end.
+    /// Keeps this session valid after it changed its own user; the user's other sessions end.
     pub fn renew(&mut self, key: &str, since: Epoch) {
         if let Some(session) = self.sessions.get_mut(&secret::hash(key)) {
             session.since = Some(since);
         }
     }
 
-    /// A new link.
+    /// Creates a login link.
     ///
     /// # Errors
-    /// There are no random bytes.
+    /// The random source failed.
     pub fn link(&mut self, now: Instant) -> Result<String, OperationError> {
         self.links.retain(|(_, ends)| *ends > now);
         if self.links.len() >= LINKS_MAX {
@@ -109,7 +109,7 @@ impl Logins {
         Ok(link)
     }
 
-    /// Uses a link up; whether there was one.
+    /// Consumes a login link and returns whether it was valid.
     pub fn use_link(&mut self, link: &str, now: Instant) -> bool {
         let hash = secret::hash(link);
         let found = self.links.iter().position(|(known, _)| secret::same(known, &hash));

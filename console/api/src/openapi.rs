@@ -1,4 +1,4 @@
-//! The OpenAPI 3.1 document, made from the table of operations and the types of their bodies.
+//! Generates the OpenAPI 3.1 document from the endpoint table and the body types.
 
 use crate::{
     ProblemDocument,
@@ -8,23 +8,23 @@ use axum::http::Method;
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
-/// What may go wrong with any call: the status and what it means.
+/// Error statuses that any endpoint may return, with their descriptions.
 const PROBLEMS: [(&str, &str); 12] = [
-    ("400", "The request makes no sense"),
-    ("401", "Nobody is logged in"),
-    ("403", "The caller may not do this"),
-    ("404", "There is nothing of that name"),
-    ("405", "The path takes another method"),
-    ("409", "The state of things forbids it"),
-    ("412", "The catalog is not what If-Match says"),
+    ("400", "Invalid request"),
+    ("401", "Authentication required"),
+    ("403", "Permission denied"),
+    ("404", "Not found"),
+    ("405", "Method not allowed"),
+    ("409", "Not possible in the current state"),
+    ("412", "The catalog version does not match If-Match"),
     ("429", "Too many attempts"),
-    ("500", "It was tried and failed"),
-    ("503", "Something needed cannot be reached"),
-    ("504", "A bounded wait ended"),
-    ("default", "Another problem"),
+    ("500", "The operation failed"),
+    ("503", "A required service is unreachable"),
+    ("504", "The operation timed out"),
+    ("default", "Other error"),
 ];
 
-/// The document.
+/// Builds the OpenAPI document for `endpoints`.
 pub fn document(endpoints: &[Endpoint]) -> Value {
     let settings = SchemaSettings::draft2020_12()
         .with(|settings| settings.definitions_path = "/components/schemas".into());
@@ -42,7 +42,7 @@ pub fn document(endpoints: &[Endpoint]) -> Value {
         "info": {
             "title": "Shardline",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "What operators do with a cluster. Every operation has a command that does the same.",
+            "description": "Manage a Shardline cluster. Every operation has a CLI equivalent.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "servers": [{"url": "/"}],
@@ -52,7 +52,7 @@ pub fn document(endpoints: &[Endpoint]) -> Value {
             "schemas": schemas.take_definitions(true),
             "securitySchemes": {
                 "session": {"type": "apiKey", "in": "cookie", "name": crate::gate::COOKIE,
-                    "description": "Changes also need the header X-CSRF-Token"},
+                    "description": "POST requests also require the X-CSRF-Token header"},
                 "token": {"type": "http", "scheme": "bearer"},
             },
         },
@@ -68,16 +68,19 @@ fn operation(endpoint: &Endpoint, schemas: &mut SchemaGenerator, problem: &Value
     }));
     if endpoint.keyed {
         parameters.push(json!({"name": "Idempotency-Key", "in": "header", "required": false,
-            "description": "Sent again with the same key it is answered and not done again",
+            "description": "A retry with the same key returns the stored response",
             "schema": {"type": "string", "minLength": 1, "maxLength": 128}}));
     }
     let kind = if endpoint.streams { "text/event-stream" } else { "application/json" };
     let mut responses = Map::new();
-    responses.insert(endpoint.status.to_string(), json!({
-        "description": "Done",
-        "headers": {"ETag": {"description": "The catalog's version", "schema": {"type": "string"}}},
-        "content": {kind: {"schema": (endpoint.answers)(schemas)}},
-    }));
+    responses.insert(
+        endpoint.status.to_string(),
+        json!({
+            "description": "Success",
+            "headers": {"ETag": {"description": "Catalog version", "schema": {"type": "string"}}},
+            "content": {kind: {"schema": (endpoint.answers)(schemas)}},
+        }),
+    );
     for (status, description) in PROBLEMS {
         let content = json!({"application/problem+json": {"schema": problem}});
         responses

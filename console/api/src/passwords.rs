@@ -1,4 +1,4 @@
-//! Passwords: argon2id, slow on purpose, a few at a time.
+//! Password hashing with argon2id. It is deliberately slow, so concurrency is limited.
 
 use argon2::{
     Argon2,
@@ -8,29 +8,29 @@ use shardline_admin::error::{OperationError, Problem};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The shortest password, in characters.
+/// Minimum password length, in characters.
 pub const CHARS_MIN: usize = 12;
-/// The longest, in bytes.
+/// Maximum password length, in bytes.
 pub const BYTES_MAX: usize = 256;
-/// Hashes at a time: each takes 19 MiB and a processor.
+/// Maximum concurrent hash computations; each uses 19 MiB and one CPU.
 const AT_ONCE: usize = 2;
-/// Who may wait for that.
+/// Maximum hash computations running or queued.
 const WAITERS_MAX: usize = 32;
 
-/// Makes and checks hashes.
+/// Hashes and verifies passwords.
 #[derive(Clone, Debug)]
 pub struct Passwords {
     turns: Arc<Semaphore>,
     queue: Arc<Semaphore>,
-    /// Checked where there is no user, so that an answer takes as long.
+    /// Dummy hash verified for unknown users, so that timing does not reveal them.
     nobody: Arc<str>,
 }
 
 impl Passwords {
-    /// With the library's usual costs: 19 MiB, two passes.
+    /// Creates a hasher with the library's default cost: 19 MiB and 2 passes.
     ///
     /// # Errors
-    /// There are no random bytes.
+    /// The random source failed.
     pub fn new() -> Result<Self, OperationError> {
         Ok(Self {
             turns: Arc::new(Semaphore::new(AT_ONCE)),
@@ -39,19 +39,19 @@ impl Passwords {
         })
     }
 
-    /// The hash of a new password.
+    /// Hashes a new password.
     ///
     /// # Errors
-    /// It is too short or too long, or too many wait.
+    /// The password is too short or too long, or the queue is full.
     pub async fn hash(&self, password: String) -> Result<String, OperationError> {
         check(&password)?;
         self.work(move || hashed(&password)).await?
     }
 
-    /// Whether the password is that of the hash; never for None.
+    /// Whether `password` matches `hash`; always false if `hash` is `None`.
     ///
     /// # Errors
-    /// Too many wait.
+    /// The queue is full.
     pub async fn verify(
         &self,
         password: String,
@@ -76,8 +76,7 @@ impl Passwords {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, OperationError> {
         let busy = || {
-            OperationError::unavailable("busy", "too many log in at the same time")
-                .hint("try again in a moment")
+            OperationError::unavailable("busy", "too many concurrent logins").hint("retry shortly")
         };
         let _place = self.queue.try_acquire().map_err(|_| busy())?;
         let turn = self.turns.clone().acquire_owned().await.map_err(|_| busy())?;
@@ -90,13 +89,15 @@ impl Passwords {
     }
 }
 
-/// Whether a password may be used.
+/// Validates the length of a password.
 ///
 /// # Errors
-/// It is too short or too long.
+/// The password is too short or too long.
 pub fn check(password: &str) -> Result<(), OperationError> {
     if password.chars().count() < CHARS_MIN || password.len() > BYTES_MAX {
-        let message = format!("a password has {CHARS_MIN} to {BYTES_MAX} characters");
+        let message = format!(
+            "a password needs at least {CHARS_MIN} characters and at most {BYTES_MAX} bytes"
+        );
         return Err(OperationError::new(Problem::Usage, "weak_password", message));
     }
     Ok(())

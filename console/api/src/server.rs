@@ -1,5 +1,5 @@
-//! The HTTP port of a process: liveness, readiness, metrics, and the API of operators. On the loopback it is
-//! plain; beyond it there is TLS, and only liveness and readiness are told to whoever asks.
+//! A process's HTTP port: health checks, metrics, the API and the web console. On loopback it may
+//! be plain HTTP. Elsewhere it needs TLS, and metrics then require a token; health checks never do.
 
 use crate::{
     self as api, Api,
@@ -25,23 +25,23 @@ use std::{
     },
 };
 
-/// Whether the process takes new work. Clones share it.
+/// Whether the process accepts new work. Clones share the flag.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness {
     ready: Arc<AtomicBool>,
 }
 
 impl Readiness {
-    /// Says whether new work is taken from now on, to systemd too, where it waits for it.
+    /// Sets the readiness flag and notifies systemd, if it is listening.
     pub fn set(&self, ready: bool) {
         self.ready.store(ready, Ordering::Release);
         let state = if ready { NotifyState::Ready } else { NotifyState::Stopping };
         if let Err(error) = sd_notify::notify(&[state]) {
-            tracing::warn!(%error, "systemd does not hear of this process");
+            tracing::warn!(%error, "cannot notify systemd");
         }
     }
 
-    /// Whether new work is taken.
+    /// Returns whether the process accepts new work.
     pub fn get(&self) -> bool {
         self.ready.load(Ordering::Acquire)
     }
@@ -55,7 +55,7 @@ struct Shared {
     open_metrics: bool,
 }
 
-/// Serves `/healthz`, `/readyz`, `/metrics` and the API, if any, until told to stop.
+/// Serves `/healthz`, `/readyz`, `/metrics` and, with `api`, the API and console until shutdown.
 pub async fn serve(
     listener: AdminListener,
     readiness: Readiness,
@@ -78,7 +78,7 @@ pub async fn serve(
             axum::serve(listener, routes).with_graceful_shutdown(stop).await
         }
         AdminListener::Tls(listener, acceptor) => {
-            // Nothing is done to a connection: this is what makes its address known.
+            // The no-op `tap_io` makes the peer address available to handlers.
             let listener = listener::TlsListener::new(listener, acceptor)?.tap_io(|_| {});
             axum::serve(listener, routes).with_graceful_shutdown(stop).await
         }
@@ -97,7 +97,7 @@ async fn metrics(State(shared): State<Shared>, headers: HeaderMap) -> Response {
     let known = |api: &Arc<Api>| api.permits(&headers, Scope::Read);
     if !shared.open_metrics && !shared.api.as_ref().is_some_and(known) {
         let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
-        return (StatusCode::UNAUTHORIZED, challenge, "a token with the scope read is needed\n")
+        return (StatusCode::UNAUTHORIZED, challenge, "a token with the read scope is required\n")
             .into_response();
     }
     let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];

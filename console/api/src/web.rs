@@ -1,5 +1,5 @@
-//! The web console: the files of `console/web/dist`, which are in the binary, and how browsers may keep them.
-//! What they show comes from the API; nothing here knows of the cluster.
+//! Serves the web console's static files, which are embedded in the binary, with cache headers. All
+//! cluster data comes from the API.
 
 use crate::Refused;
 use axum::{
@@ -20,31 +20,29 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-/// The page that everything begins with.
+/// The console's entry page.
 const PAGE: &str = "index.html";
-/// Files whose names say what is in them.
+/// Prefix of the files whose names contain a content hash.
 const NAMED_BY_CONTENT: &str = "assets/";
-/// Smaller ones are sent as they are.
+/// Files smaller than this many bytes are sent uncompressed.
 const GZIP_BYTES_MIN: usize = 1_024;
 
 #[derive(RustEmbed)]
 #[folder = "../web/dist"]
 struct Dist;
 
-/// One file, ready to be sent.
 struct Asset {
     bytes: Bytes,
     kind: &'static str,
     tag: String,
     named_by_content: bool,
-    /// The same, gzipped: made when a browser first asks for it, None when it is not worth it.
+    /// The gzipped content, computed on first request; `None` if compression is not worthwhile.
     gzipped: OnceLock<Option<Bytes>>,
 }
 
-/// All files by their path.
 type Assets = Arc<BTreeMap<String, Asset>>;
 
-/// The console at `/`, and 404 for what nobody else answers. It needs no login: files tell nothing.
+/// Serves the console at `/`, and 404 for unknown paths. The static files need no login.
 pub fn routes() -> Router {
     let assets: Assets = Arc::new(
         Dist::iter().filter_map(|path| Some((path.to_string(), Asset::of(&path)?))).collect(),
@@ -140,7 +138,7 @@ fn takes_gzip(asked: &HeaderMap) -> bool {
     })
 }
 
-/// What a file is, by the end of its name.
+/// Returns the content type for a file's extension.
 fn kind(path: &str) -> &'static str {
     match path.rsplit('.').next().unwrap_or_default() {
         "html" => "text/html; charset=utf-8",

@@ -1,6 +1,7 @@
-//! Continuous archives: copies of all shards' logs, a dump of each shard now and then, and a line for each second
-//! that says how far every log was. From them a cluster is made as it was at any of these seconds, as if all its
-//! machines had lost power together then; what proxies do after a crash does the rest. Why it is so: decision 0041.
+//! Continuous archiving for point-in-time recovery. An archive holds every shard's binlog, periodic
+//! dumps, and a recovery point per second with all binlog positions. A restore recreates the
+//! cluster as if all hosts had lost power at that point; the proxies' crash recovery does the rest.
+//! See `docs/operations/backup.md`.
 
 pub mod place;
 pub mod record;

@@ -1,6 +1,6 @@
-//! Logical backups: the rows of all tables as they were at one moment on all shards, in files that are SQL, beside a
-//! manifest that says what there must be. They are written and read through a proxy, so that shards may come and go in
-//! between. What operators ask for is in `operations/backups.rs`; why it is so in decision 0031.
+//! Logical backups: a consistent snapshot of all shards, stored as SQL files with a manifest.
+//! Backup and restore both go through a proxy, so a backup can be restored onto a different set of
+//! shards. See `docs/operations/backup.md`.
 
 pub mod content;
 pub mod value;

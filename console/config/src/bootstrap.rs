@@ -1,5 +1,5 @@
-//! Brings the catalog to what a seed says: adds what is missing, corrects what differs,
-//! removes nothing. Running it again changes nothing.
+//! Bootstraps the catalog from a seed: adds what is missing, updates what differs and removes
+//! nothing. Idempotent.
 
 use crate::{
     Seed,
@@ -17,28 +17,28 @@ use shardline_model::{
 use shardline_mysql::password::{has_password, with_password};
 use std::sync::Arc;
 
-/// Proposes what is missing.
+/// Proposes the changes that bring the catalog in line with `seed`.
 pub async fn sow(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
     propose(meta, changes(&meta.catalog(), seed)?).await
 }
 
-/// Proposes changes, one after the other.
+/// Proposes changes one at a time, in order.
 pub async fn propose(meta: &MetaClient, changes: Vec<Change>) -> Result<(), Failure> {
     for change in changes {
         meta.propose(change).await.map_err(|error| {
-            Failure::new(Reason::Failed, format!("writing the first catalog: {}", chain(&error)))
+            Failure::new(Reason::Failed, format!("cannot bootstrap the catalog: {}", chain(&error)))
         })?;
     }
     Ok(())
 }
 
-/// The changes from a catalog to a seed.
+/// Returns the changes that bring `catalog` in line with `seed`.
 pub fn changes(
     catalog: &shardline_model::catalog::Catalog,
     seed: &Seed,
 ) -> Result<Vec<Change>, Failure> {
     let mut changes = Vec::new();
-    // A name that was given later stays.
+    // Keep an existing name: the cluster may have been renamed.
     if catalog.cluster.is_empty() {
         changes.push(Change::SetCluster { name: seed.cluster.clone() });
     }
@@ -84,8 +84,8 @@ pub fn changes(
     Ok(changes)
 }
 
-/// The servers of a shard as they are reached now. A server on this machine is known by its socket
-/// and keeps the part that it has by the catalog; with a single server there is nothing to keep.
+/// Returns a shard's current primary and replica addresses. Local servers are matched by socket and
+/// keep their catalog roles; a shard without replicas takes the seed's addresses.
 fn corrected(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<ServerAddress>) {
     if shard.replicas.is_empty() {
         return (wanted.primary.clone(), wanted.replicas.clone());
@@ -98,7 +98,7 @@ fn corrected(shard: &Shard, wanted: &SeedShard) -> (ServerAddress, Vec<ServerAdd
     (of(&shard.primary), shard.replicas.iter().map(of).collect())
 }
 
-/// An account as it is wanted, from the one that is known.
+/// Returns the desired account, starting from the existing account `known`, if any.
 pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
     let user = match (known, &wanted.password) {
         (Some(user), None) => user.clone(),
@@ -107,7 +107,7 @@ pub fn user(known: Option<&User>, wanted: &SeedUser) -> Result<User, Failure> {
             User { name: wanted.name.clone(), ..User::default() }
         }
         (None, None) => {
-            let message = format!("user {} is new and has no password", wanted.name);
+            let message = format!("new user {} has no password", wanted.name);
             return Err(Failure::new(Reason::Usage, message)
                 .hint("write password: ${NAME}, or password: \"\" for none"));
         }

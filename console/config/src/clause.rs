@@ -1,23 +1,23 @@
-//! From a table's entry in the file to the clause that SQL has for it, so that there is
-//! one grammar for what a rule means.
+//! Converts a table entry in `cluster.yaml` to the equivalent SQL sharding clause, so that a single
+//! grammar defines what a rule means.
 
 use crate::file::{ListSpec, RangeSpec, TableSpec, Values};
 use shardline_model::sql::{quote_identifier, quote_string};
 
-/// Most key columns that a rule may name; the catalog checks the rest.
+/// Maximum number of shard key columns in a rule. The catalog does the remaining checks.
 const KEY_COLUMNS_MAX: usize = 16;
 
-/// The clause of a table's entry: `SHARD BY HASH (id) COLOCATE (account)`, `BROADCAST` ...
+/// Renders a table entry as a clause, such as `SHARD BY HASH (id) COLOCATE (account)`.
 pub fn render(table: &TableSpec) -> Result<String, String> {
     let kinds = [table.shard_by.is_some(), table.broadcast, table.single.is_some()];
     if kinds.iter().filter(|kind| **kind).count() != 1 {
-        return Err("give exactly one of shard_by, broadcast: true and single".into());
+        return Err("specify exactly one of shard_by, broadcast: true or single".into());
     }
     if let Some(shard_by) = &table.shard_by {
         return sharded(shard_by, table);
     }
     if table.colocate.is_some() || table.default.is_some() || has_units(table) {
-        return Err("colocate, ranges, lists and default belong to shard_by".into());
+        return Err("colocate, ranges, lists and default require shard_by".into());
     }
     match &table.single {
         Some(shard) => Ok(format!("SINGLE ON {}", name(shard)?)),
@@ -35,7 +35,8 @@ fn sharded(shard_by: &str, table: &TableSpec) -> Result<String, String> {
     if let Some(other) = &table.colocate {
         if has_units(table) || table.default.is_some() {
             return Err(
-                "a colocated table has the placement of the other; drop ranges, lists and default"
+                "a colocated table shares the other table's placement; remove ranges, lists and \
+                 default"
                     .into(),
             );
         }
@@ -43,10 +44,10 @@ fn sharded(shard_by: &str, table: &TableSpec) -> Result<String, String> {
         return Ok(clause);
     }
     if function != "range" && !table.ranges.is_empty() {
-        return Err(format!("ranges belong to range(...), not to {function}(...)"));
+        return Err(format!("ranges requires shard_by: range(...), not {function}(...)"));
     }
     if function != "list" && (!table.lists.is_empty() || table.default.is_some()) {
-        return Err(format!("lists and default belong to list(...), not to {function}(...)"));
+        return Err(format!("lists and default require shard_by: list(...), not {function}(...)"));
     }
     let mut units = Vec::new();
     for range in &table.ranges {
@@ -66,7 +67,7 @@ fn sharded(shard_by: &str, table: &TableSpec) -> Result<String, String> {
 
 fn function_and_columns(text: &str) -> Result<(String, Vec<String>), String> {
     let wrong =
-        || format!("shard_by is {text:?}; write hash(column), range(column) or list(column)");
+        || format!("invalid shard_by {text:?}; use hash(column), range(column) or list(column)");
     let (function, rest) = text.split_once('(').ok_or_else(wrong)?;
     let function = function.trim().to_lowercase();
     if !["hash", "range", "list"].contains(&function.as_str()) {
@@ -99,14 +100,14 @@ fn list_unit(list: &ListSpec, columns: usize) -> Result<String, String> {
     Ok(format!("VALUES IN ({}) ON {}", values.join(", "), name(&list.on)?))
 }
 
-/// One key as SQL literals: `1`, or `1, 'a'` for two columns, in parentheses when `grouped`.
+/// Renders one key as SQL literals: `1` or `1, 'a'`. `grouped` parenthesizes a composite key.
 fn literals(values: &Values, columns: usize, grouped: bool) -> Result<String, String> {
     let parts = match values {
         Values::Many(parts) => parts.iter().map(literal).collect::<Result<Vec<_>, _>>()?,
         one => vec![literal(one)?],
     };
     if parts.len() != columns {
-        return Err(format!("{} values are given for {columns} key columns", parts.len()));
+        return Err(format!("{} values given for {columns} key columns", parts.len()));
     }
     let text = parts.join(", ");
     Ok(if grouped && columns > 1 { format!("({text})") } else { text })
@@ -120,10 +121,10 @@ fn literal(value: &Values) -> Result<String, String> {
     }
 }
 
-/// A name as SQL writes it: quoted unless it is plain.
+/// Returns an SQL identifier, quoted only if necessary.
 fn name(text: &str) -> Result<String, String> {
     if text.is_empty() {
-        return Err("a name is empty".into());
+        return Err("a column, table or shard name is empty".into());
     }
     let plain = text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
         && !text.as_bytes()[0].is_ascii_digit();
@@ -165,11 +166,11 @@ mod tests {
         let cases = [
             ("{}", "exactly one"),
             ("{broadcast: true, single: s1}", "exactly one"),
-            ("{broadcast: true, colocate: a}", "belong to shard_by"),
-            ("shard_by: id", "write hash(column)"),
-            ("shard_by: modulo(id)", "write hash(column)"),
-            ("{shard_by: hash(id), ranges: [{on: s1}]}", "ranges belong to range"),
-            ("{shard_by: 'list(a, b)', lists: [{in: [1], on: s1}]}", "1 values are given for 2"),
+            ("{broadcast: true, colocate: a}", "require shard_by"),
+            ("shard_by: id", "use hash(column)"),
+            ("shard_by: modulo(id)", "use hash(column)"),
+            ("{shard_by: hash(id), ranges: [{on: s1}]}", "ranges requires shard_by: range"),
+            ("{shard_by: 'list(a, b)', lists: [{in: [1], on: s1}]}", "1 values given for 2"),
         ];
         for (yaml, message) in cases {
             let error = rendered(yaml).expect_err(yaml);

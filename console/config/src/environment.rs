@@ -1,25 +1,25 @@
-//! `${NAME}` and `${NAME:-default}` in values of the file: secrets and addresses come
-//! from the environment, not from a file that is checked in.
+//! Expands `${NAME}` and `${NAME:-default}` in `cluster.yaml` values, so that secrets and addresses
+//! can come from the environment instead of a file under version control.
 
 use std::path::Path;
 
 const NO_PASSWORD: &str = "for an account without a password, write password: \"\"";
 
-/// Where values come from that the file only refers to.
+/// Resolves the environment variables and password files that `cluster.yaml` references.
 pub struct References<'a> {
-    /// The value of an environment variable.
+    /// Looks up an environment variable; `None` if it is unset.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
-    /// The text of a file with a password, or why there is none.
+    /// Reads a password file, or returns why it cannot be read.
     pub file: &'a dyn Fn(&Path) -> Result<String, String>,
 }
 
 impl References<'_> {
-    /// A text with its references replaced.
+    /// Expands the variable references in `text`.
     pub fn expand(&self, text: &str) -> Result<String, String> {
         expand(text, &self.variable)
     }
 
-    /// The password that a text or its references give. Only an explicit `""` or `${NAME:-}` is empty.
+    /// Expands a password. Only an explicit `""` or `${NAME:-}` may yield an empty one.
     pub fn password(&self, text: &str) -> Result<String, String> {
         let password = self.expand(text)?;
         if password.is_empty() && !text.is_empty() && !text.ends_with(":-}") {
@@ -28,7 +28,7 @@ impl References<'_> {
         Ok(password)
     }
 
-    /// The password in a file, which must not be empty.
+    /// Reads a password from a file, which must not be empty.
     pub fn secret(&self, path: &Path) -> Result<String, String> {
         let text = (self.file)(path);
         let text =
@@ -40,12 +40,12 @@ impl References<'_> {
     }
 }
 
-/// The password in the text of a file: without a byte order mark and the end of its line.
+/// Strips the byte order mark and trailing line breaks from a password file's contents.
 pub fn password_in(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
-/// Reads a file of this machine.
+/// Reads a file from the local disk.
 pub fn of_disk(path: &Path) -> Result<String, String> {
     std::fs::read_to_string(path).map_err(|error| error.to_string())
 }
@@ -62,7 +62,7 @@ pub fn expand(text: &str, variable: &impl Fn(&str) -> Option<String>) -> Result<
             rest = tail;
         } else if let Some(body) = after.strip_prefix('{') {
             let (reference, tail) = body.split_once('}').ok_or_else(|| {
-                format!("{text:?} has ${{ without }}; write $$ for a dollar sign")
+                format!("{text:?} contains ${{ without }}; write $$ for a literal dollar sign")
             })?;
             let (name, default) = match reference.split_once(":-") {
                 Some((name, default)) => (name, Some(default)),
@@ -70,11 +70,13 @@ pub fn expand(text: &str, variable: &impl Fn(&str) -> Option<String>) -> Result<
             };
             let value = variable(name).or_else(|| default.map(str::to_owned));
             expanded.push_str(&value.ok_or_else(|| {
-                format!("environment variable {name} is not set, and no default is given")
+                format!("environment variable {name} is not set and has no default")
             })?);
             rest = tail;
         } else {
-            return Err(format!("{text:?} has a lone $; write ${{NAME}}, or $$ for a dollar sign"));
+            return Err(format!(
+                "{text:?} contains a lone $; write ${{NAME}}, or $$ for a literal dollar sign"
+            ));
         }
     }
     expanded.push_str(rest);

@@ -1,5 +1,5 @@
-//! The catalog as a `cluster.yaml`. What is read from it again wants nothing else than what the catalog has.
-//! Passwords are not in it: an account without one keeps the one that it has.
+//! Exports the catalog as a `cluster.yaml`. Planning the export against the same catalog yields no
+//! steps. Passwords are omitted; an account declared without one keeps its current password.
 
 use crate::{SharedSettings, file::API_VERSION, step::Kind};
 use shardline_model::{
@@ -19,14 +19,14 @@ use std::{
     fmt::Write,
 };
 
-/// The first line.
+/// Comment on the first line of an export.
 const HEAD: &str =
-    "# As the catalog has it. Passwords are not exported: an account without one keeps its own.";
+    "# Exported from the catalog. Passwords are omitted: existing accounts keep theirs.";
 
-/// The text of the file. Servers that one process runs for its cluster are a number of shards there.
+/// Renders the catalog as YAML. If `local`, the shards are exported as a count, not by address.
 ///
 /// # Errors
-/// A rule says what the file has no words for.
+/// A sharding rule cannot be expressed in `cluster.yaml`.
 pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
     let mut text = format!("{HEAD}\napiVersion: {API_VERSION}\n");
     let mut line = |line: String| {
@@ -53,7 +53,7 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
         if its.peek().is_some() {
             line(format!("{section}:"));
         }
-        // Numbers, booleans and words of our own, and certificates.
+        // Values are numbers, booleans, keywords or certificates; only certificates need quotes.
         let value = |text: &str| if text.contains('\n') { quoted(text) } else { text.to_owned() };
         its.for_each(|((_, name), text)| line(format!("  {name}: {}", value(text))));
     }
@@ -61,7 +61,7 @@ pub fn text(catalog: &Catalog, local: bool) -> Result<String, String> {
     Ok(text)
 }
 
-/// What an account is besides its password.
+/// Renders an account's fields, except its password.
 fn account(user: &User) -> String {
     let mut fields = Vec::new();
     let Admission { is_role, is_locked, requires } = &user.admission;
@@ -77,7 +77,7 @@ fn account(user: &User) -> String {
     fields.join(", ")
 }
 
-/// Rights as GRANT says them, each thing on a line of its own.
+/// Renders privileges in GRANT syntax, one string per grant or role.
 pub fn lines(rights: &Rights) -> Vec<String> {
     let line = |grant: &Grant| match grant.privileges.contains(Privileges::GRANT_OPTION) {
         true => format!("{grant} WITH GRANT OPTION"),
@@ -113,7 +113,7 @@ fn shards(catalog: &Catalog, line: &mut impl FnMut(String)) {
     }
 }
 
-/// `host:port`; IPv6 addresses are in brackets.
+/// Formats an address as `host:port`, with IPv6 addresses in brackets.
 pub fn address(server: &ServerAddress) -> String {
     match server.host.contains(':') {
         true => format!("[{}]:{}", server.host, server.port),
@@ -138,13 +138,13 @@ fn databases(catalog: &Catalog, line: &mut impl FnMut(String)) -> Result<(), Str
         };
         line(format!("  {}:", scalar(name)));
         if !name.contains('*') && !catalog.databases.contains_key(name) {
-            // Its rules wait for it.
+            // The database has rules but does not exist yet.
             line("    create: false".to_owned());
         }
         line("    tables:".to_owned());
         for (table, rule) in tables {
             let entry = entry(&rule.clause).map_err(|why| {
-                format!("the rule of {name}.{table} has no form in cluster.yaml: {why}")
+                format!("cannot export the rule for {name}.{table} to cluster.yaml: {why}")
             })?;
             line(format!("      {}:{entry}", scalar(table)));
         }
@@ -152,13 +152,15 @@ fn databases(catalog: &Catalog, line: &mut impl FnMut(String)) -> Result<(), Str
     Ok(())
 }
 
-/// A table's entry for a clause: what follows its name.
+/// Converts a sharding clause to the YAML that follows the table's name.
 fn entry(clause: &str) -> Result<String, String> {
     let parsed = rule::parse(clause).map_err(|refusal| refusal.reason.clone())?;
     Ok(match &parsed {
         ShardingClause::Broadcast => " {broadcast: true}".to_owned(),
         ShardingClause::Single { shard: Some(shard) } => format!(" {{single: {}}}", scalar(shard)),
-        ShardingClause::Single { shard: None } => return Err("it names no shard".to_owned()),
+        ShardingClause::Single { shard: None } => {
+            return Err("its SINGLE clause names no shard".to_owned());
+        }
         ShardingClause::Hash { columns, colocate } => {
             sharded("hash", columns, colocate.as_ref(), String::new())?
         }
@@ -177,7 +179,7 @@ fn entry(clause: &str) -> Result<String, String> {
     })
 }
 
-/// One line where that is enough.
+/// Renders a `shard_by` entry, on one line if it has no ranges or lists.
 fn sharded(
     function: &str,
     columns: &[String],
@@ -185,12 +187,12 @@ fn sharded(
     more: String,
 ) -> Result<String, String> {
     if let Some(column) = columns.iter().find(|name| name.contains(',') || name.trim() != **name) {
-        return Err(format!("the column {column:?} cannot be in shard_by"));
+        return Err(format!("column name {column:?} cannot be written in shard_by"));
     }
     let shard_by = scalar(&format!("{function}({})", columns.join(", ")));
     match colocate {
         Some(other) if !other.database.is_empty() => {
-            Err(format!("it is colocated with {}, of another database", other.table))
+            Err(format!("it is colocated with {}, which is in another database", other.table))
         }
         Some(other) => Ok(format!(" {{shard_by: {shard_by}, colocate: {}}}", scalar(&other.table))),
         None if more.is_empty() => Ok(format!(" {{shard_by: {shard_by}}}")),
@@ -220,7 +222,7 @@ fn list_unit(unit: &ListClauseUnit) -> Result<String, String> {
     Ok(format!("in: [{}], on: {}", keys.join(", "), scalar(&unit.shard)))
 }
 
-/// A key of one column or of several.
+/// Renders a single-column key as a scalar and a composite key as a list.
 fn values(key: &[String]) -> Result<String, String> {
     let value = |text: &String| match literal_value(text) {
         Some(Literal::Integer(number)) => Ok(number.to_string()),
@@ -233,7 +235,7 @@ fn values(key: &[String]) -> Result<String, String> {
             | Literal::Bytes(_)
             | Literal::Temporal(_),
         )
-        | None => Err(format!("{text} is neither an integer nor a text")),
+        | None => Err(format!("{text} is neither an integer nor a string")),
     };
     let values = key.iter().map(value).collect::<Result<Vec<_>, _>>()?;
     Ok(match values.as_slice() {
@@ -242,7 +244,7 @@ fn values(key: &[String]) -> Result<String, String> {
     })
 }
 
-/// A text as YAML has it, bare where every reader takes it for a text.
+/// Renders a YAML string, unquoted only if every YAML parser would read it as a string.
 fn scalar(text: &str) -> String {
     const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
     let inside = |byte: u8| byte.is_ascii_alphanumeric() || b"_-()".contains(&byte);
@@ -252,13 +254,12 @@ fn scalar(text: &str) -> String {
     if plain { text.to_owned() } else { quoted(text) }
 }
 
-/// A text in double quotes.
 fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
         match c {
             '"' | '\\' => quoted.extend(['\\', c]),
-            // What a reader may not take, or may take for the end of a line.
+            // Escape characters that a parser may reject or treat as a line break.
             c if c.is_control() || ['\u{2028}', '\u{2029}', '\u{feff}'].contains(&c) => {
                 quoted.push_str(&format!("\\u{:04x}", u32::from(c)));
             }

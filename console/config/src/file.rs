@@ -1,4 +1,4 @@
-//! The file's shape, as serde reads it, and the checks that serde cannot make.
+//! The schema of `cluster.yaml`, and the validation that serde cannot do.
 
 use crate::{
     Fault, clause,
@@ -15,72 +15,72 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, path::PathBuf};
 
-/// The version of the format.
+/// The supported `apiVersion` of `cluster.yaml`.
 pub const API_VERSION: &str = "shardline/v1";
-/// The name of a cluster that nobody has named.
+/// Default cluster name.
 const NAME: &str = "shardline";
-/// Most shards of a cluster.
+/// Maximum number of shards in a cluster.
 const SHARDS_MAX: u32 = 1_024;
 
-/// A whole cluster file. What it does not name is left as it is.
+/// A `cluster.yaml` file. Anything that it does not mention is left unchanged.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterFile {
-    /// Must be [`API_VERSION`].
+    /// Format version of the file; must be `shardline/v1`.
     #[schemars(with = "String", extend("const" = API_VERSION))]
     pub api_version: Spanned<String>,
     /// The cluster's name.
     pub cluster: Option<String>,
-    /// The shards.
+    /// A number of local shards, or shards by name with their server addresses.
     #[schemars(with = "Option<ShardsSpec>")]
     pub shards: Option<Spanned<ShardsSpec>>,
-    /// Machines for `shardline cluster deploy`, by name. Addresses of shards may begin with such a name.
+    /// Hosts for `shardline cluster deploy`, by name. Shard addresses may use these names.
     #[serde(default)]
     pub hosts: BTreeMap<String, HostSpec>,
-    /// How `shardline up` and `shardline cluster deploy` run their servers.
+    /// Settings for the database servers run by `shardline up` and `shardline cluster deploy`.
     #[serde(default)]
     pub local: LocalSpec,
     /// Databases by name or pattern.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, DatabaseSpec>")]
     pub databases: BTreeMap<String, Spanned<DatabaseSpec>>,
-    /// Accounts of the proxies' clients, by name.
+    /// SQL accounts that clients use to connect to the proxies, by name.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, UserSpec>")]
     pub users: BTreeMap<String, Spanned<UserSpec>>,
-    /// Limits of every proxy.
+    /// Resource limits that apply to every proxy.
     #[serde(default)]
     pub limits: Limits,
-    /// How every proxy works.
+    /// Settings that apply to every proxy.
     #[serde(default)]
     pub settings: SettingsSpec,
-    /// What the cluster does by itself.
+    /// Policies for automatic actions, such as failover.
     #[serde(default)]
     pub policies: PoliciesSpec,
 }
 
-/// The shards: how many local ones to run, or where the servers of others are.
+/// The cluster's shards: a number of local shards, or the addresses of their servers.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
 pub enum ShardsSpec {
-    /// This many local shards, named `s1`, `s2` ..., on servers of `shardline up`.
+    /// Number of local shards that `shardline up` runs, named `s1`, `s2` and so on.
     Local(#[schemars(range(min = 1, max = 1024))] u32),
-    /// Shards on servers that someone else runs, by name.
+    /// Shards by name, on servers that `shardline up` does not run.
     Servers(BTreeMap<String, ShardSpec>),
 }
 
-/// Where one shard's servers are.
+/// The server addresses of one shard.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ShardSpec {
-    /// `host:port` of the server that takes writes.
+    /// Address of the primary, as `host:port`.
     pub primary: String,
-    /// `host:port` of servers that replicate it.
+    /// Addresses of the replicas, each as `host:port`.
     #[serde(default)]
     pub replicas: Vec<String>,
-    /// Unix socket of the primary, when it runs on the proxies' machine.
+    /// Unix socket of the primary, if it runs on the same host as the proxies.
     pub socket: Option<String>,
-    /// It gets no rows: statements over several shards bring theirs to its server.
+    /// Makes this a compute node, which stores no rows and runs cross-shard statements.
     #[serde(default)]
     pub compute: bool,
 }
@@ -92,7 +92,7 @@ impl<'de> Deserialize<'de> for ShardsSpec {
             type Value = ShardsSpec;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("a number of local shards, or shards by name with their servers")
+                f.write_str("a number of local shards, or a map from shard name to servers")
             }
 
             fn visit_u64<E: de::Error>(self, count: u64) -> Result<ShardsSpec, E> {
@@ -116,19 +116,19 @@ impl<'de> Deserialize<'de> for ShardsSpec {
     }
 }
 
-/// How `shardline up` and `shardline cluster deploy` run their servers.
+/// Settings for the database servers run by `shardline up` and `shardline cluster deploy`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LocalSpec {
-    /// InnoDB's cache of each server, in MiB.
+    /// InnoDB buffer pool size of each server, in MiB.
     pub buffer_pool_mib: Option<u32>,
-    /// Connections that each server takes.
+    /// Maximum number of connections to each server (`max_connections`).
     pub connections_max: Option<u32>,
-    /// Replicas that each shard of a new cluster gets.
+    /// Number of replicas per shard in a new cluster.
     pub replicas: Option<u32>,
-    /// Servers of a new cluster that have no rows and compute for them.
+    /// Number of compute nodes in a new cluster.
     pub compute: Option<u32>,
-    /// More server options, such as `--tmp-table-size=64M`.
+    /// Additional server options, such as `--tmp-table-size=64M`.
     #[serde(default)]
     pub options: Vec<String>,
 }
@@ -137,67 +137,67 @@ pub struct LocalSpec {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DatabaseSpec {
-    /// `false`: the database is not made. Its rules hold when somebody makes it.
+    /// If `false`, the database is not created; its rules apply once it is created.
     pub create: Option<bool>,
-    /// Tables by name or by a pattern with `*`.
+    /// Sharding rules by table name, or by a pattern containing `*`.
     #[serde(default)]
     #[schemars(with = "BTreeMap<String, TableSpec>")]
     pub tables: BTreeMap<String, Spanned<TableSpec>>,
 }
 
-/// How the tables of a name or pattern are placed: exactly one of the three.
+/// Sharding rule for the matching tables. Set exactly one of `shard_by`, `broadcast` or `single`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TableSpec {
-    /// `hash(column, ...)`, `range(column, ...)` or `list(column, ...)`.
+    /// Sharding function and key: `hash(column, ...)`, `range(column, ...)` or `list(column, ...)`.
     pub shard_by: Option<String>,
-    /// The table whose placement this one follows; for `shard_by`.
+    /// Table whose placement this table shares. Requires `shard_by`.
     pub colocate: Option<String>,
-    /// Intervals of a range table, ascending.
+    /// Key ranges of a range-sharded table, in ascending order.
     #[serde(default)]
     pub ranges: Vec<RangeSpec>,
-    /// Value sets of a list table.
+    /// Value lists of a list-sharded table.
     #[serde(default)]
     pub lists: Vec<ListSpec>,
-    /// The shard of every value that no list names.
+    /// Shard for the values that are not in any list.
     pub default: Option<String>,
-    /// A whole copy on every shard.
+    /// Keeps a full copy of the table on every shard.
     #[serde(default)]
     pub broadcast: bool,
-    /// Whole, on the shard of this name.
+    /// Keeps the whole table on the shard with this name.
     pub single: Option<String>,
 }
 
-/// One interval of a range table.
+/// One key range of a range-sharded table.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RangeSpec {
-    /// Exclusive upper bound, one value for each key column; absent is MAXVALUE.
+    /// Exclusive upper bound, with one value per key column. Omit it for MAXVALUE.
     pub less_than: Option<Values>,
-    /// The shard's name.
+    /// Name of the shard that stores this range.
     pub on: String,
 }
 
-/// One value set of a list table.
+/// One value list of a list-sharded table.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListSpec {
-    /// The values.
+    /// The shard key values in this list.
     #[serde(rename = "in")]
     pub values: Vec<Values>,
-    /// The shard's name.
+    /// Name of the shard that stores these values.
     pub on: String,
 }
 
-/// One value, or one for each key column.
+/// A shard key value: a scalar, or a list with one value per key column.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(untagged)]
 pub enum Values {
     /// An integer.
     Integer(i128),
-    /// A text, a date, a decimal.
+    /// A string, date or decimal.
     Text(String),
-    /// Several key columns.
+    /// One value per column of a composite key.
     Many(Vec<Values>),
 }
 
@@ -208,7 +208,7 @@ impl<'de> Deserialize<'de> for Values {
             type Value = Values;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an integer, a text (decimals and dates in quotes), or a list of them")
+                f.write_str("an integer, a string (quote decimals and dates), or a list of these")
             }
 
             fn visit_i64<E: de::Error>(self, number: i64) -> Result<Values, E> {
@@ -231,28 +231,28 @@ impl<'de> Deserialize<'de> for Values {
     }
 }
 
-/// An account of the proxies' clients: its password here or in a file. Without either, the account keeps the
-/// one that it has.
+/// An SQL account for clients of the proxies. Set `password` or `password_file`; with neither, an
+/// existing account keeps its password.
 #[derive(Clone, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserSpec {
-    /// The password, best as `${NAME}`. Empty means that none is asked for.
+    /// The password, preferably as `${NAME}`. An empty string means no password.
     pub password: Option<String>,
-    /// A file that holds the password.
+    /// Path of a file that contains the password.
     pub password_file: Option<PathBuf>,
-    /// What it may do, as GRANT says it: `SELECT, INSERT ON shop.*`, or the name of a role. Without it the account keeps
-    /// its rights, and a new one may do everything.
+    /// Privileges in GRANT syntax, such as `SELECT, INSERT ON shop.*`, or role names. If omitted,
+    /// an existing account keeps its privileges and a new account gets all privileges.
     pub rights: Option<RightsSpec>,
-    /// Whether it is a role, which nobody logs in as.
+    /// Whether this is a role, which cannot log in.
     pub role: Option<bool>,
-    /// Whether nobody may log in as it for now.
+    /// Whether the account is locked against logins.
     pub locked: Option<bool>,
-    /// What connections must be like, as REQUIRE says it: `SSL`, `X509` or `SUBJECT '/CN=name'`.
+    /// TLS requirement in REQUIRE syntax: `SSL`, `X509` or `SUBJECT '/CN=name'`.
     pub require: Option<RequirementSpec>,
 }
 
 impl UserSpec {
-    /// Who gets in as the account, which is known so. Of what the spec does not say nothing is `usual`, or what it was.
+    /// Returns the login restrictions. Unset fields take the default if `usual`, else `known`.
     pub fn admission(&self, known: &Admission, usual: bool) -> Admission {
         let known = if usual { &Admission::default() } else { known };
         Admission {
@@ -266,7 +266,7 @@ impl UserSpec {
     }
 }
 
-/// What connections of an account must be like.
+/// An account's TLS requirement, in REQUIRE syntax.
 #[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(try_from = "String")]
 #[schemars(with = "String")]
@@ -281,7 +281,7 @@ impl TryFrom<String> for RequirementSpec {
     }
 }
 
-/// Rights, line by line.
+/// An account's privileges, one grant or role per entry.
 #[derive(Clone, Debug, PartialEq, Deserialize, JsonSchema)]
 #[serde(try_from = "Vec<String>")]
 #[schemars(with = "Vec<String>")]
@@ -303,12 +303,12 @@ impl std::fmt::Debug for UserSpec {
 }
 
 impl ClusterFile {
-    /// The cluster's name, also when the file has none.
+    /// Returns the cluster's name, or the default if the file sets none.
     pub fn name(&self) -> &str {
         self.cluster.as_deref().unwrap_or(NAME)
     }
 
-    /// Puts environment variables and password files in their places.
+    /// Expands environment variables, reads password files and resolves host names.
     pub(super) fn resolve(&mut self, references: &References<'_>) -> Result<(), Fault> {
         for (name, user) in &mut self.users {
             let place = Fault::at(user, String::new()).place;
@@ -345,7 +345,7 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// Checks what the shape alone does not say.
+    /// Validates the constraints that deserialization does not enforce.
     pub(super) fn check(&self) -> Result<(), Fault> {
         if let Some(shards) = &self.shards
             && let ShardsSpec::Servers(servers) = &shards.value
@@ -369,7 +369,7 @@ impl ClusterFile {
         Ok(())
     }
 
-    /// How many local shards the file asks for; None when it leaves that open.
+    /// Returns the number of local shards, or `None` if the file has no `shards` key.
     pub fn local_shards(&self) -> Result<Option<u32>, Fault> {
         match &self.shards {
             None => Ok(None),
@@ -377,8 +377,8 @@ impl ClusterFile {
                 ShardsSpec::Local(count) => Ok(Some(*count)),
                 ShardsSpec::Servers(_) => Err(Fault::at(
                     shards,
-                    "shards has servers of its own; `shardline up` starts local ones: write \
-                     `shards: 3`, or use the file with `shardline meta --bootstrap`",
+                    "shards lists server addresses, but `shardline up` starts its own servers: \
+                     write `shards: 3`, or use the file with `shardline meta --bootstrap`",
                 )),
             },
         }

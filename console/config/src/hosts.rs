@@ -1,4 +1,4 @@
-//! The machines that `shardline cluster deploy` puts a cluster on.
+//! The `hosts` section of `cluster.yaml`: the targets of `shardline cluster deploy`.
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -7,28 +7,28 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// One machine.
+/// A host to deploy to.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HostSpec {
-    /// Its address in the network through which the cluster's parts and clients reach it.
+    /// IP address at which clients and the cluster's other processes reach this host.
     #[schemars(with = "String")]
     pub address: IpAddr,
-    /// How `ssh` finds it: `user@name`, `ssh://user@name:port`, or a name of `ssh_config`; `root` at its address
-    /// when nothing is said.
+    /// SSH destination: `user@name`, `ssh://user@name:port`, or a host alias from `ssh_config`.
+    /// Default: `root` at `address`.
     pub ssh: Option<String>,
-    /// Whether it has a metadata node: 1 or 3 hosts have one. When none says so, the first three have it, or the first
-    /// alone.
+    /// Whether this host runs a metadata node; 1, 3 or 5 hosts must. If no host sets it, the first
+    /// 3 hosts do, or only the first if there are fewer than 3.
     pub meta: Option<bool>,
-    /// Its zone: machines of one may fail together.
+    /// Zone of this host. Hosts in one zone may fail together.
     pub zone: Option<String>,
-    /// Whether it has a proxy; it has, when nothing is said.
+    /// Whether this host runs a proxy. Default: `true`.
     pub proxy: Option<bool>,
-    /// Where its proxy takes clients; 4306 when nothing is said.
+    /// Port on which the proxy accepts MySQL clients. Default: 4306.
     pub sql_port: Option<u16>,
 }
 
-/// Puts the address of a host in place of its name: `db1:3306`.
+/// Replaces the host name in an address such as `db1:3306` with its IP; `None` if it is unknown.
 pub(super) fn named(hosts: &BTreeMap<String, HostSpec>, address: &str) -> Option<String> {
     let (name, port) = address.rsplit_once(':')?;
     Some(SocketAddr::new(hosts.get(name)?.address, port.parse().ok()?).to_string())

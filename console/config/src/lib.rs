@@ -1,5 +1,5 @@
-//! `cluster.yaml`: what a cluster should be. One file declares shards, databases, tables,
-//! limits and users; whatever it says that is not known is an error with its line.
+//! Loads `cluster.yaml`, which declares a cluster's shards, databases, tables, limits and users.
+//! Unknown keys are errors, reported with their line number.
 
 pub mod clause;
 pub mod environment;
@@ -26,7 +26,7 @@ use shardline_admin::exit::{Failure, Reason};
 use shardline_base::chain;
 use std::path::{Path, PathBuf};
 
-/// Largest file that is read.
+/// Maximum size of a cluster file, in bytes.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Why a `cluster.yaml` cannot be used.
@@ -35,50 +35,50 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is far larger than a configuration.
-    #[error("{path} has {bytes} bytes; at most {FILE_BYTES_MAX} are read")]
+    /// The file exceeds the size limit.
+    #[error("{path} is too large: {bytes} bytes, but the limit is {FILE_BYTES_MAX}")]
     TooLarge {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// Its size.
+        /// File size in bytes.
         bytes: u64,
     },
-    /// The text is not what a cluster file looks like.
+    /// The file is not a valid cluster file.
     #[error("{path}:{line}:{column}: {message}")]
     Invalid {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
         /// 1-based line.
         line: u64,
         /// 1-based column.
         column: u64,
-        /// What is wrong.
+        /// Description of the problem.
         message: String,
     },
 }
 
-/// Something wrong at a place of the file.
+/// A validation error at a position in the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// 1-based line and column.
     pub place: (u64, u64),
-    /// What is wrong, and what would be right.
+    /// Description of the problem and how to fix it.
     pub message: String,
 }
 
 impl Fault {
-    /// A fault at a value of the file.
+    /// Creates a fault at the position of `value`.
     pub fn at<T>(value: &serde_saphyr::Spanned<T>, message: impl Into<String>) -> Self {
         Self { place: place_of(&value.referenced), message: message.into() }
     }
 
-    /// The same as an error of a file.
+    /// Converts the fault to a [`ConfigError`] for the file at `path`.
     pub fn in_file(self, path: &Path) -> ConfigError {
         let (line, column) = self.place;
         ConfigError::Invalid { path: path.to_owned(), line, column, message: self.message }
@@ -89,8 +89,7 @@ fn place_of(location: &serde_saphyr::Location) -> (u64, u64) {
     (location.line(), location.column())
 }
 
-/// Reads and checks a cluster file. Secrets may refer to environment variables, which
-/// `variable` looks up.
+/// Reads and validates a cluster file. `variable` looks up the environment variables in it.
 pub fn load(
     path: &Path,
     variable: impl Fn(&str) -> Option<String>,
@@ -99,7 +98,7 @@ pub fn load(
     parse(&text, variable).map_err(|fault| fault.in_file(path))
 }
 
-/// The text of a cluster file, which is not too long.
+/// Reads a cluster file, rejecting one that exceeds the size limit.
 pub fn text_of(path: &Path) -> Result<String, ConfigError> {
     let read = |source| ConfigError::Read { path: path.to_owned(), source };
     let bytes = std::fs::metadata(path).map_err(read)?.len();
@@ -109,12 +108,12 @@ pub fn text_of(path: &Path) -> Result<String, ConfigError> {
     std::fs::read_to_string(path).map_err(read)
 }
 
-/// Parses and checks the text of a cluster file. Passwords in files are read from this machine.
+/// Parses and validates a cluster file's text. Password files are read from the local disk.
 pub fn parse(text: &str, variable: impl Fn(&str) -> Option<String>) -> Result<ClusterFile, Fault> {
     parse_with(text, &References { variable: &variable, file: &environment::of_disk })
 }
 
-/// The same with what the file refers to from somewhere else.
+/// Like [`parse`], but resolves variables and password files through `references`.
 pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile, Fault> {
     check_api_version(text)?;
     let mut file: ClusterFile = from_yaml(text).map_err(|error| {
@@ -138,7 +137,7 @@ fn place_of_limits(text: &str) -> (u64, u64) {
     from_yaml::<Section>(text).map_or((1, 1), |section| place_of(&section.limits.referenced))
 }
 
-/// Checks `apiVersion` first: a file of a later version has keys that would be called unknown.
+/// Checks `apiVersion` first, so that a newer file is not rejected for its unknown keys.
 fn check_api_version(text: &str) -> Result<(), Fault> {
     #[derive(serde::Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -157,13 +156,13 @@ fn check_api_version(text: &str) -> Result<(), Fault> {
     }
 }
 
-/// YAML 1.2: `N`, `no` and `on` are texts, only `true` and `false` are booleans.
+/// Parses YAML 1.2: `N`, `no` and `on` are strings; only `true` and `false` are booleans.
 fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     let options = serde_saphyr::options! { strict_booleans: true };
     serde_saphyr::from_str_with_options(text, options)
 }
 
-/// The parser puts the place into its text as well; we say it once, in front.
+/// Strips the position from a parser message, because the caller prefixes it.
 fn message_without_place(text: &str) -> String {
     let first = text.lines().next().unwrap_or(text);
     match first.split_once(": ") {

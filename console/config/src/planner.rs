@@ -1,8 +1,8 @@
-//! From what a file wants and what the catalog has to the steps between them. Pure: nothing is asked, nothing is
-//! done, and the same two always give the same steps.
+//! Computes the steps that take the catalog to the state declared in `cluster.yaml`. No I/O; the
+//! same inputs always give the same steps.
 //!
-//! What the file does not name is left alone unless `prune` is set, and a section that is not in the file at all
-//! says nothing. Nothing here moves rows: such steps are listed with the command that does it.
+//! Objects missing from the file are left alone unless `prune` is set, and an absent section is
+//! ignored. Nothing here moves rows: such steps are listed with the command that performs them.
 
 mod servers;
 mod tables;
@@ -29,30 +29,30 @@ use shardline_mysql::password::has_password;
 use shardline_router::rule::parse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is wanted.
+/// The desired state and the options for planning toward it.
 #[derive(Clone, Copy, Debug)]
 pub struct Wish<'a> {
-    /// The file.
+    /// The parsed `cluster.yaml`.
     pub file: &'a ClusterFile,
-    /// What the file does not name goes.
+    /// Whether to delete objects that are not in the file.
     pub prune: bool,
-    /// The file is an export: sections that it does not have are empty.
+    /// Whether the file is a full export, so that an absent section counts as empty.
     pub whole: bool,
-    /// The shards' servers are run by whoever makes the steps.
+    /// Whether the process that applies the steps also runs the shards' servers.
     pub local: bool,
 }
 
 impl Wish<'_> {
-    /// Whether what a section does not name goes.
+    /// Returns whether objects missing from a section are deleted.
     fn prunes(&self, section_is_empty: bool) -> bool {
         self.prune && (self.whole || !section_is_empty)
     }
 }
 
-/// The steps from a catalog to a wish, in the order in which they are made.
+/// Returns the steps from `catalog` to the desired state, in execution order.
 ///
 /// # Errors
-/// What is wanted makes no sense.
+/// The file contains an invalid rule or address.
 pub fn plan(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<Step>, String> {
     let rules = rules(catalog, wish)?;
     let mut steps = Vec::new();
@@ -76,7 +76,7 @@ pub fn plan(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<Step>, String> {
     Ok(steps)
 }
 
-/// Limits and settings as they are to be.
+/// Returns the desired limits and settings.
 pub fn shared(catalog: &Catalog, wish: &Wish<'_>) -> SharedSettings {
     let wanted = seed::shared(wish.file);
     let mut then = SharedSettings::of(catalog).with(&wanted);
@@ -96,7 +96,7 @@ fn of_settings(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         let (before, after) = (now.get(&key).cloned(), then.get(&key).cloned());
         if before != after {
             let mut step = Step::new(*kind, name.clone(), before, after);
-            step.reversible.push_str("; each proxy follows when it starts again");
+            step.reversible.push_str("; each proxy picks up the change when it restarts");
             steps.push(step);
         }
     }
@@ -112,11 +112,11 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         let Some(user) = catalog.users.get(name) else {
             let step =
                 Step::new(Kind::User, name, None, Some(wanted.map(shown).unwrap_or_default()));
-            let command = "write its password into the file: password: ${NAME}, or \"\" for none";
+            let command = "add a password to the file: password: ${NAME}, or \"\" for none";
             steps.push(match &spec.value.password {
                 Some(_) => step,
                 None if spec.value.role == Some(true) => step,
-                None => step.by(By::Hand, command, "any time"),
+                None => step.by(By::Hand, command, "reversible at any time"),
             });
             continue;
         };
@@ -141,20 +141,23 @@ fn of_users(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         }
         let step = Step::new(Kind::User, name, Some(before.join("; ")), Some(after.join("; ")));
         steps.push(match other {
-            Some(_) => step.destroying("by setting the password before again: it is not kept"),
+            Some(_) => step.destroying(
+                "reversible only by setting the old password again, which is not stored",
+            ),
             None => step,
         });
     }
-    // Somebody must be able to log in.
+    // Never prune all accounts: at least one must be able to log in.
     if wish.prune && !users.is_empty() {
         for name in catalog.users.keys().filter(|name| !users.contains_key(*name)) {
             let step = Step::new(Kind::User, name, Some(String::new()), None);
-            steps.push(step.destroying("by adding it again with a password: none is kept"));
+            steps.push(step.destroying(
+                "reversible only by adding the user again; the password is not stored",
+            ));
         }
     }
 }
 
-/// Rights in one line.
 fn shown(rights: &Rights) -> String {
     lines(rights).join("; ")
 }
@@ -165,7 +168,7 @@ fn of_databases(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
         if !catalog.databases.contains_key(&name) {
             let step = Step::new(Kind::Database, &name, None, Some(String::new()));
             let command = format!("DROP DATABASE {}", quote_identifier(&name));
-            steps.push(Step { reversible: format!("any time: {command}"), ..step });
+            steps.push(Step { reversible: format!("reversible with {command}"), ..step });
         }
     }
     if !wish.prunes(wanted.is_empty()) {
@@ -176,15 +179,19 @@ fn of_databases(catalog: &Catalog, wish: &Wish<'_>, steps: &mut Vec<Step>) {
             let before = Some(format!("{} tables", database.tables.len()));
             let command = format!("DROP DATABASE {}", quote_identifier(name));
             let step = Step::new(Kind::Database, name, before, None);
-            steps.push(step.destroying("").by(By::Hand, command, "not at all: its rows are gone"));
+            steps.push(step.destroying("").by(
+                By::Hand,
+                command,
+                "irreversible: all its rows are deleted",
+            ));
         }
     }
 }
 
-/// All rules as they are to be. A rule that says the same in other words stays as it is.
+/// Returns all desired rules. An existing rule that is equivalent keeps its current text.
 ///
 /// # Errors
-/// A clause of the file makes no sense.
+/// The file contains an invalid rule.
 pub fn rules(catalog: &Catalog, wish: &Wish<'_>) -> Result<Vec<TableRule>, String> {
     let now = by_name(&catalog.rules);
     let mut rules = seed::rules(wish.file)?;
@@ -215,7 +222,7 @@ fn of_rules(catalog: &Catalog, rules: &[TableRule], steps: &mut Vec<Step>) {
     }
 }
 
-/// `database.table`, in backticks where a dot would not say which part is which.
+/// Formats `database.table`, quoting a part that contains a dot or a backtick.
 pub fn full_name(database: &str, table: &str) -> String {
     let part = |text: &str| match text.contains(['.', '`']) {
         true => quote_identifier(text),
@@ -228,7 +235,7 @@ fn key(rule: &TableRule) -> (&str, &str) {
     (&rule.database, &rule.table)
 }
 
-/// The first rule of each name: no other is ever asked.
+/// Indexes rules by name. Only the first rule for a name is kept, since only it can match.
 fn by_name(rules: &[TableRule]) -> BTreeMap<(&str, &str), &TableRule> {
     let mut all = BTreeMap::new();
     for rule in rules {

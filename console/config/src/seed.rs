@@ -1,4 +1,4 @@
-//! From a cluster file to the first catalog: the changes that a new cluster starts with.
+//! Converts a cluster file to a seed: the initial contents of a new cluster's catalog.
 
 use crate::{ClusterFile, ShardsSpec, SharedSettings, UserSpec, clause, file::ShardSpec};
 use serde_saphyr::Spanned;
@@ -9,48 +9,48 @@ use shardline_model::{
     supervision::FailoverPolicy,
 };
 
-/// What a new cluster's catalog starts with.
+/// The initial contents of a new cluster's catalog.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Seed {
     /// The cluster's name.
     pub cluster: String,
     /// Shards in order, with the addresses of primary and replicas.
     pub shards: Vec<SeedShard>,
-    /// Rules that apply by table name at CREATE; None leaves those that are there.
+    /// Sharding rules, matched by table name at CREATE TABLE. `None` keeps the existing rules.
     pub rules: Option<Vec<TableRule>>,
-    /// Names and passwords of clients' accounts.
+    /// Client accounts and their passwords.
     pub users: Vec<SeedUser>,
-    /// What every proxy follows; None leaves what is there.
+    /// Limits and settings for every proxy. `None` keeps the existing ones.
     pub shared: Option<SharedSettings>,
-    /// What is done when a primary is dead; None leaves it.
+    /// The failover policy. `None` keeps the existing one.
     pub failover: Option<FailoverPolicy>,
 }
 
 /// A shard of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeedShard {
-    /// Its name.
+    /// Shard name.
     pub name: String,
-    /// The server that takes writes.
+    /// Address of the primary.
     pub primary: ServerAddress,
-    /// Servers that replicate it.
+    /// Addresses of the replicas.
     pub replicas: Vec<ServerAddress>,
-    /// It is corrected where the catalog has it, and not added.
+    /// If true, the shard is updated if the catalog has it, but never added.
     pub unsown: bool,
-    /// It gets no rows, and computes for the others.
+    /// Whether the shard is a compute node, which stores no rows.
     pub computes: bool,
 }
 
-/// A client's account of a new cluster.
+/// A client account in a seed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SeedUser {
-    /// Its name.
+    /// User name.
     pub name: String,
-    /// Its password; only verifiers of it reach the catalog. None keeps the one that it has.
+    /// The password; the catalog stores only its verifiers. `None` keeps the current password.
     pub password: Option<String>,
-    /// What it may do; None keeps what it may, and lets a new one do everything.
+    /// Privileges. `None` keeps the current ones, or grants all to a new account.
     pub rights: Option<Rights>,
-    /// Who gets in as it; None leaves that.
+    /// Login restrictions (role, lock, TLS requirement). `None` keeps the current ones.
     pub admission: Option<Admission>,
 }
 
@@ -60,11 +60,11 @@ impl std::fmt::Debug for SeedUser {
     }
 }
 
-/// The whole seed of a file whose shards are servers of others.
+/// Builds the seed for a file that lists its shards' server addresses.
 pub fn of_servers(file: &ClusterFile) -> Result<Seed, String> {
     let Some(ShardsSpec::Servers(servers)) = file.shards.as_ref().map(|shards| &shards.value)
     else {
-        return Err("shards must name servers: {s1: {primary: HOST:PORT}, ...}".into());
+        return Err("shards must list server addresses: {s1: {primary: HOST:PORT}, ...}".into());
     };
     let shard = |(name, spec): (&String, &ShardSpec)| -> Result<SeedShard, String> {
         let replicas = spec.replicas.iter().map(|address| server_address(address, None));
@@ -86,8 +86,7 @@ pub fn of_servers(file: &ClusterFile) -> Result<Seed, String> {
     })
 }
 
-/// The rules that a file declares, in the order of their names: exact names before patterns,
-/// so that the first rule that matches is the most exact one.
+/// Returns the file's rules, exact names before patterns, so the most specific matches first.
 pub fn rules(file: &ClusterFile) -> Result<Vec<TableRule>, String> {
     let mut rules = Vec::new();
     for (database, spec) in &file.databases {
@@ -100,7 +99,7 @@ pub fn rules(file: &ClusterFile) -> Result<Vec<TableRule>, String> {
     Ok(rules)
 }
 
-/// Puts exact names before patterns.
+/// Sorts rules by specificity: exact names first, then patterns.
 pub fn order(rules: &mut [TableRule]) {
     let wildcards = |name: &str| name.matches('*').count();
     rules.sort_by_cached_key(|rule| {
@@ -110,12 +109,12 @@ pub fn order(rules: &mut [TableRule]) {
     });
 }
 
-/// What a file says of every proxy.
+/// Returns the limits and settings that a file declares for every proxy.
 pub fn shared(file: &ClusterFile) -> SharedSettings {
     SharedSettings { limits: file.limits.clone(), settings: file.settings.clone() }
 }
 
-/// The accounts that a file declares.
+/// Returns the accounts that a file declares.
 pub fn users(file: &ClusterFile) -> Vec<SeedUser> {
     let one = |(name, user): (&String, &Spanned<UserSpec>)| {
         let says = user.value.role.is_some()
@@ -127,7 +126,7 @@ pub fn users(file: &ClusterFile) -> Vec<SeedUser> {
     file.users.iter().map(one).collect()
 }
 
-/// One account that a file declares.
+/// Converts one declared account to a seed account, without its login restrictions.
 pub fn of_user(name: &str, spec: &UserSpec) -> SeedUser {
     SeedUser {
         name: name.to_owned(),
@@ -137,7 +136,7 @@ pub fn of_user(name: &str, spec: &UserSpec) -> SeedUser {
     }
 }
 
-/// Databases that the file names without a pattern and wants to be there.
+/// Returns the databases to create: those named without a pattern and without `create: false`.
 pub fn plain_databases(file: &ClusterFile) -> Vec<String> {
     let databases = file.databases.iter();
     let plain = databases
@@ -147,7 +146,7 @@ pub fn plain_databases(file: &ClusterFile) -> Vec<String> {
 
 /// Parses `host:port`; IPv6 addresses are in brackets.
 pub fn server_address(text: &str, socket: Option<String>) -> Result<ServerAddress, String> {
-    let wrong = || format!("{text:?} is not an address; write host:port");
+    let wrong = || format!("invalid address {text:?}; use host:port");
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let host = host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host);
     let port: u16 = port.parse().map_err(|_| wrong())?;

@@ -1,5 +1,5 @@
-//! What `cluster.yaml` says of every proxy and of the supervisor. Limits and settings are kept as one record of
-//! the catalog; a proxy takes them from there when it starts.
+//! The `limits`, `settings` and `policies` sections of `cluster.yaml`. Limits and settings are
+//! stored as one catalog record, which each proxy reads at startup.
 
 use crate::step::Kind;
 use schemars::JsonSchema;
@@ -11,53 +11,53 @@ use shardline_model::{
 use shardline_wire::forwarded::Network;
 use std::collections::BTreeMap;
 
-/// The kind of the record that has limits and settings.
+/// Kind of the catalog record that stores limits and settings.
 pub const RECORD_KIND: &str = "config";
-/// Its name.
+/// Name of the catalog record that stores limits and settings.
 pub const RECORD_NAME: &str = "settings";
 
-/// Limits of every proxy. What is absent has the proxy's default.
+/// Resource limits that apply to every proxy. An omitted limit uses the proxy's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Limits {
-    /// Client sessions of a proxy.
+    /// Maximum number of client sessions per proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions_max: Option<usize>,
-    /// Connections of a proxy to each shard.
+    /// Maximum number of connections from one proxy to each shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_connections_max: Option<usize>,
-    /// Statements that may wait for a connection to a shard.
+    /// Maximum number of statements waiting for a connection to a shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_waiters_max: Option<usize>,
-    /// Statements of a proxy that wait for rows that change their shard.
+    /// Maximum number of statements per proxy waiting for a cutover.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_statements_max: Option<usize>,
-    /// How long a statement waits for a connection, in milliseconds.
+    /// Maximum time a statement waits for a shard connection, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkout_timeout_ms: Option<u64>,
-    /// How long a statement waits while a shard that has replicas has no primary that answers, in
+    /// Maximum time a statement waits while a shard with replicas has no reachable primary, in
     /// milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreachable_wait_ms: Option<u64>,
-    /// Largest packet taken from a client, in bytes.
+    /// Maximum size of a packet from a client, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packet_bytes_max: Option<usize>,
-    /// Bytes of groups and distinct values that one statement may keep in a proxy.
+    /// Maximum proxy memory for one statement's groups and distinct values, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_bytes_max: Option<usize>,
-    /// Rows that one statement may bring to one server.
+    /// Maximum number of rows that one statement may materialize on a compute node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compute_rows_max: Option<usize>,
-    /// Bytes of them.
+    /// Maximum number of bytes that one statement may materialize on a compute node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compute_bytes_max: Option<usize>,
-    /// How long bringing them may take, in milliseconds.
+    /// Maximum time to materialize one statement's rows on a compute node, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compute_timeout_ms: Option<u64>,
 }
 
 impl Limits {
-    /// Refuses a limit under which no statement could run.
+    /// Rejects a limit so low that no statement could run.
     pub(super) fn check(&self) -> Result<(), String> {
         let wide = |value: Option<usize>| value.map(|value| value as u64);
         let least = [
@@ -80,41 +80,41 @@ impl Limits {
     }
 }
 
-/// How every proxy works. What is absent has the proxy's default.
+/// Settings that apply to every proxy. An omitted setting uses the proxy's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingsSpec {
-    /// `shardline_read_consistency` of new sessions.
+    /// Default `shardline_read_consistency` for new sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_consistency: Option<ReadLevel>,
-    /// `shardline_read_from` of new sessions.
+    /// Default `shardline_read_from` for new sessions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_from: Option<ReadSource>,
-    /// Whether binlogs are read to prove that transactions over several shards are whole.
+    /// Whether to read the binlogs to verify that distributed transactions are atomic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auditor: Option<bool>,
-    /// Whether LOAD DATA LOCAL INFILE may ask clients for files.
+    /// Whether LOAD DATA LOCAL INFILE may request files from clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub local_infile: Option<bool>,
-    /// Load balancers that may say for whom they connect, by the PROXY protocol: addresses and networks.
+    /// Addresses and networks of load balancers trusted to send a PROXY protocol header.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol_from: Option<Vec<NetworkSpec>>,
-    /// Certificates (PEM) of the authorities that sign those of clients, for accounts with REQUIRE X509.
+    /// CA certificates (PEM) that sign client certificates, for accounts with REQUIRE X509.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_authority: Option<String>,
-    /// A collector of traces that takes OTLP over HTTP.
+    /// URL of an OpenTelemetry collector that accepts traces as OTLP over HTTP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub traces_to: Option<CollectorSpec>,
 }
 
-/// `http[s]://HOST[:PORT]`.
+/// URL of a trace collector: `http[s]://HOST[:PORT]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
 pub struct CollectorSpec(String);
 
 impl CollectorSpec {
-    /// As it was written.
+    /// Returns the URL as written in the file.
     pub fn url(&self) -> &str {
         &self.0
     }
@@ -127,7 +127,7 @@ impl TryFrom<String> for CollectorSpec {
         let known = |url: &reqwest::Url| ["http", "https"].contains(&url.scheme());
         match reqwest::Url::parse(&text).ok().filter(known) {
             Some(url) if url.has_host() => Ok(Self(text)),
-            Some(_) | None => Err(format!("{text:?} is no collector: write http://HOST:4318")),
+            Some(_) | None => Err(format!("invalid collector URL {text:?}; use http://HOST:4318")),
         }
     }
 }
@@ -138,7 +138,7 @@ impl From<CollectorSpec> for String {
     }
 }
 
-/// An address, or a network like `10.1.0.0/16`.
+/// An IP address, or a network such as `10.1.0.0/16`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schemars(with = "String")]
@@ -148,7 +148,7 @@ pub struct NetworkSpec {
 }
 
 impl NetworkSpec {
-    /// What it says.
+    /// Returns the parsed network.
     pub fn network(&self) -> Network {
         self.network
     }
@@ -171,49 +171,49 @@ impl From<NetworkSpec> for String {
     }
 }
 
-/// A level of reads.
+/// Read consistency level: what reads see of distributed transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadLevel {
-    /// Each shard's own isolation.
+    /// Reads see what each shard's own isolation level allows.
     Local,
-    /// Nothing that is not decided.
+    /// Reads never see rows of an in-doubt or compensated transaction.
     Committed,
-    /// Nothing in part.
+    /// Reads see each distributed transaction on all of its shards or on none.
     Atomic,
-    /// All of one moment.
+    /// Reads see one consistent snapshot of all shards.
     Strict,
 }
 
-/// Which servers of a shard reads go to.
+/// Which server of a shard serves reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReadSource {
-    /// The one that takes writes.
+    /// The primary.
     Primary,
-    /// A replica, best one of the proxy's zone.
+    /// A replica, preferably in the proxy's zone.
     Replica,
-    /// One of the proxy's zone, best the primary.
+    /// A server in the proxy's zone, preferably the primary.
     Nearest,
 }
 
-/// What the cluster does by itself. What is absent stays as it is.
+/// Policies for automatic actions. An omitted policy is left unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PoliciesSpec {
-    /// What is done when the primary of a shard is dead.
+    /// What to do when a shard's primary fails.
     pub failover: Option<FailoverSpec>,
 }
 
-/// What is done when the primary of a shard is dead.
+/// What to do when a shard's primary fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum FailoverSpec {
-    /// A replica takes over.
+    /// Promote a replica automatically.
     Auto,
-    /// The journal says what would be done.
+    /// Only record the suggested failover in the journal.
     Suggest,
-    /// Nothing.
+    /// Do nothing.
     Off,
 }
 
@@ -227,24 +227,24 @@ impl From<FailoverSpec> for FailoverPolicy {
     }
 }
 
-/// What every proxy follows, as the catalog keeps it.
+/// The limits and settings shared by all proxies, as stored in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharedSettings {
-    /// Limits.
+    /// The `limits` section.
     pub limits: Limits,
-    /// Settings.
+    /// The `settings` section.
     pub settings: SettingsSpec,
 }
 
 impl SharedSettings {
-    /// What the catalog has. What a newer version has written and this one does not know is left out.
+    /// Reads them from the catalog, ignoring fields and values that only a newer version knows.
     pub fn of(catalog: &Catalog) -> Self {
         let text = record(catalog).map_or("", |record| &record.text);
         let written: Value = serde_json::from_str(text).unwrap_or_default();
         Self { limits: known(&written["limits"]), settings: known(&written["settings"]) }
     }
 
-    /// The change that writes them, if the catalog does not have them.
+    /// Returns the change that stores these values, or `None` if the catalog already has them.
     pub fn change(&self, catalog: &Catalog) -> Option<Change> {
         if Self::of(catalog) == *self {
             return None;
@@ -255,7 +255,7 @@ impl SharedSettings {
         Some(Change::PutRecord { kind, name, from, text })
     }
 
-    /// Each by its kind and name, with its value as a text.
+    /// Returns each value as a string, keyed by kind and name.
     pub fn texts(&self) -> BTreeMap<(Kind, String), String> {
         let parts = [(Kind::Limit, json!(self.limits)), (Kind::Setting, json!(self.settings))];
         let mut all = BTreeMap::new();
@@ -268,7 +268,7 @@ impl SharedSettings {
         all
     }
 
-    /// These with others put over them; what the others do not name stays.
+    /// Returns a copy in which every value set in `others` overrides this one's.
     #[must_use]
     pub fn with(&self, others: &Self) -> Self {
         Self {
@@ -278,7 +278,6 @@ impl SharedSettings {
     }
 }
 
-/// One object with the fields of another put over its own.
 fn over(mut own: Value, others: Value) -> Value {
     if let (Value::Object(own), Value::Object(others)) = (&mut own, others) {
         own.extend(others);
@@ -286,7 +285,7 @@ fn over(mut own: Value, others: Value) -> Value {
     own
 }
 
-/// What is understood of an object, field by field.
+/// Deserializes an object, dropping each field that does not parse.
 fn known<T: DeserializeOwned + Default>(written: &Value) -> T {
     let fields = written.as_object().into_iter().flatten();
     let understood = |(name, value): &(&String, &Value)| {

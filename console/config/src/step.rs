@@ -1,10 +1,10 @@
-//! One difference between what a configuration wants and what the catalog has: what it is about, how it is and
-//! how it is to be, who makes it so, and what that costs.
+//! A plan step: one difference between the desired configuration and the catalog, with its subject,
+//! its old and new values, who applies it, and its cost.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a step is about. Steps are made in this order.
+/// The kind of object that a step changes. Steps are applied in this order.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -12,32 +12,32 @@ use serde::{Deserialize, Serialize};
 pub enum Kind {
     /// The cluster's name.
     Cluster,
-    /// What is done when a primary is dead.
+    /// The failover policy.
     Failover,
-    /// A limit of every proxy.
+    /// A proxy limit.
     Limit,
-    /// A setting of every proxy.
+    /// A proxy setting.
     Setting,
-    /// An account of the proxies' clients.
+    /// An SQL account.
     User,
     /// A shard.
     Shard,
-    /// The server that takes a shard's writes.
+    /// The primary of a shard.
     Primary,
     /// A replica of a shard.
     Replica,
     /// A database.
     Database,
-    /// How tables of a name are spread when they are made.
+    /// A sharding rule for tables created later.
     Rule,
-    /// How a table that is there is spread.
+    /// The sharding of an existing table.
     Table,
-    /// Where rows are.
+    /// The distribution of rows across shards.
     Data,
 }
 
 impl Kind {
-    /// As it is written.
+    /// Returns the name used in plan output.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Cluster => "cluster",
@@ -56,22 +56,22 @@ impl Kind {
     }
 }
 
-/// Whether something comes, changes or goes.
+/// Whether a step adds, changes or removes an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum Sign {
-    /// It comes.
+    /// The object is added.
     #[serde(rename = "+")]
     Add,
-    /// It changes.
+    /// The object is changed.
     #[serde(rename = "~")]
     Change,
-    /// It goes.
+    /// The object is removed.
     #[serde(rename = "-")]
     Remove,
 }
 
 impl Sign {
-    /// As it is written.
+    /// Returns the symbol used in plan output.
     pub fn name(self) -> &'static str {
         match self {
             Sign::Add => "+",
@@ -81,56 +81,56 @@ impl Sign {
     }
 }
 
-/// Who makes a step.
+/// How a step is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum By {
-    /// `apply` makes it.
+    /// `apply` performs it.
     Apply,
-    /// It moves data: `apply` makes it when it is told to move data, and the command does it any time.
+    /// It moves data: `apply` performs it only with `--move-data`, or run its command at any time.
     Move,
-    /// A person decides, and runs the command.
+    /// It is manual: an operator decides and runs its command.
     Hand,
 }
 
-/// What moves.
+/// Estimated cost of a step that moves data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cost {
-    /// Rows, by the servers' estimate.
+    /// Number of rows moved, as estimated by the servers.
     pub rows: u64,
-    /// Bytes.
+    /// Number of bytes moved.
     pub bytes: u64,
-    /// About how long that takes.
+    /// Estimated duration in minutes.
     pub minutes: u64,
 }
 
-/// One step.
+/// One change in a configuration plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
-    /// `+`, `~` or `-`.
+    /// `+` to add, `~` to change or `-` to remove.
     pub sign: Sign,
-    /// What it is about.
+    /// Kind of the object.
     pub kind: Kind,
-    /// Which one.
+    /// Name of the object.
     pub name: String,
-    /// How it is.
+    /// Current value; absent if the object is added.
     pub before: Option<String>,
-    /// How it is to be.
+    /// Desired value; absent if the object is removed.
     pub after: Option<String>,
-    /// Who makes it.
+    /// How the step is applied.
     pub by: By,
-    /// The command that does it, where `apply` does not do it unasked.
+    /// The command that performs the step, if `apply` does not perform it by default.
     pub command: Option<String>,
-    /// Something is lost by it that the configuration does not bring back.
+    /// Whether the step destroys something that a configuration rollback cannot restore.
     pub destroys: bool,
-    /// Until when it can be taken back, and how.
+    /// Human-readable note on whether, how and until when the step can be reversed.
     pub reversible: String,
-    /// What moves; None when nothing does, or when the servers do not say.
+    /// Estimated cost; absent if no data moves or the servers give no estimate.
     pub cost: Option<Cost>,
 }
 
 impl Step {
-    /// A step that `apply` makes and that a rollback takes back.
+    /// Creates a step that `apply` performs and that a configuration rollback reverses.
     pub fn new(
         kind: Kind,
         name: impl Into<String>,
@@ -151,12 +151,12 @@ impl Step {
             by: By::Apply,
             command: None,
             destroys: false,
-            reversible: "any time: shardline config rollback".to_owned(),
+            reversible: "reversible with shardline config rollback".to_owned(),
             cost: None,
         }
     }
 
-    /// The same, made by somebody else with a command.
+    /// Sets how the step is applied, its command and its reversibility note.
     #[must_use]
     pub fn by(mut self, by: By, command: impl Into<String>, reversible: &str) -> Self {
         (self.by, self.command) = (by, Some(command.into()));
@@ -164,7 +164,7 @@ impl Step {
         self
     }
 
-    /// The same, which loses something.
+    /// Marks the step as destructive and sets its reversibility note.
     #[must_use]
     pub fn destroying(mut self, reversible: &str) -> Self {
         self.destroys = true;
@@ -172,7 +172,7 @@ impl Step {
         self
     }
 
-    /// Whether `apply` makes it.
+    /// Returns whether `apply` performs this step.
     pub fn is_applied(&self, move_data: bool) -> bool {
         match self.by {
             By::Apply => true,
@@ -181,13 +181,13 @@ impl Step {
         }
     }
 
-    /// Whether both are the same change of the same state. What they cost does not count.
+    /// Returns whether both steps make the same change to the same state, ignoring cost.
     pub fn is_same(&self, other: &Self) -> bool {
         (self.sign, self.kind, &self.name, &self.before, &self.after, self.by)
             == (other.sign, other.kind, &other.name, &other.before, &other.after, other.by)
     }
 
-    /// The way back: what was wanted is how it was, and the other way round.
+    /// Returns the reverse step, with `before` and `after` swapped.
     #[must_use]
     pub fn inverted(self) -> Self {
         let sign = match self.sign {
@@ -198,7 +198,7 @@ impl Step {
         Self { sign, before: self.after, after: self.before, ..self }
     }
 
-    /// In a line: `~ rule bank.account: BROADCAST -> SHARD BY HASH (id)`.
+    /// Formats the step as one line: `~ rule bank.account: BROADCAST -> SHARD BY HASH (id)`.
     pub fn line(&self) -> String {
         let mut line = format!("{} {} {}", self.sign.name(), self.kind.name(), self.name);
         let texts = [&self.before, &self.after];

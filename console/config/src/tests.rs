@@ -1,4 +1,4 @@
-//! Whole files, good and bad.
+//! Tests that parse complete cluster files, valid and invalid.
 
 use super::*;
 
@@ -60,7 +60,7 @@ fn wrong_values_are_errors_with_their_line() {
         (
             "apiVersion: shardline/v1\ndatabases:\n  b:\n    tables:\n      t: {shard_by: foo(id)}\n",
             5,
-            "write hash(column)",
+            "use hash(column)",
         ),
     ];
     for (text, line, message) in cases {

@@ -1,4 +1,4 @@
-//! Replicas that begin to acknowledge, or cease to.
+//! Enables or disables semi-synchronous acknowledgement on a replica.
 
 use crate::{
     claim::Claim,
@@ -8,22 +8,22 @@ use shardline_admin::dialect::Dialect;
 use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use std::time::{Duration, Instant};
 
-/// What MariaDB's replicas have heard.
+/// Counts the heartbeats that a MariaDB replica has received.
 const HEARTBEATS: &str = "SELECT variable_value FROM information_schema.global_status \
      WHERE variable_name = 'Slave_received_heartbeats'";
-/// A replica that goes on from a place, on MySQL: its primary has begun to send.
+/// On a MySQL primary, finds dump threads that have started sending from binlog coordinates.
 const SENT_FROM_A_PLACE: &str = "SELECT id FROM information_schema.processlist \
      WHERE command = 'Binlog Dump' AND state LIKE '%binlog%'";
-/// An applier whose position stays the same for this long waits for the rest of a transaction.
+/// An applier whose position is unchanged for this long is waiting for the rest of a transaction.
 /// MySQL's parallel applier updates its position every 300 ms.
 const APPLIER_STALL: Duration = Duration::from_secs(1);
 
 impl Claim {
-    /// A replica acknowledges from now on, or does not any more. It applies first what it has received: a receiver that
-    /// alone starts again may receive the same twice.
+    /// Enables or disables acknowledgement. Applies the relay log first, because restarting only
+    /// the I/O thread may fetch the same events twice.
     ///
     /// # Errors
-    /// It does not obey; it may be told again.
+    /// A statement fails. The call can be retried.
     pub async fn acknowledge(&mut self, on: bool) -> Result<(), MemberError> {
         self.apply_all().await?;
         self.order_of_its_own("STOP SLAVE").await?;
@@ -34,9 +34,9 @@ impl Claim {
         self.order_of_its_own("START SLAVE").await
     }
 
-    /// Commits may wait for what this replica has received before it acknowledged, and so hold up all that could come
-    /// next. A primary takes the place in its log from which somebody wants to go on for acknowledged, but only where
-    /// that is a place and no GTID.
+    /// Acknowledges events received before acknowledgement was enabled; commits waiting for them
+    /// would block all later ones. A primary treats the position that a replica requests as
+    /// acknowledged, but only if it is given as binlog coordinates and not as a GTID.
     async fn acknowledge_received(&mut self) -> Result<(), MemberError> {
         let [file, at] = self.place_received().await?;
         if file.is_empty() {
@@ -57,7 +57,7 @@ impl Claim {
                 let mut source = self.source().await?;
                 while !source.is_busy(SENT_FROM_A_PLACE).await? {
                     if Instant::now() >= deadline {
-                        return Err(self.error("it does not reach its primary"));
+                        return Err(self.error("replica cannot connect to its primary"));
                     }
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -68,9 +68,9 @@ impl Claim {
         self.order(&format!("{change} {}", dialect.by_gtid())).await
     }
 
-    /// Stops receiving, and waits until everything received is applied. The receiver may stop inside
-    /// a transaction, which the applier can neither finish nor, for a minute on MySQL, abandon. So
-    /// when the applier stands still, the receiver runs again until more has arrived.
+    /// Stops the I/O thread and waits until the relay log is applied. The thread may stop inside a
+    /// transaction, which the applier can neither finish nor, for a minute on MySQL, abandon. So
+    /// when the applier stalls, the I/O thread runs again until more has arrived.
     async fn stop_between_transactions(&mut self) -> Result<(), MemberError> {
         let deadline = Instant::now() + ORDER_MAX * 4;
         self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
@@ -81,7 +81,7 @@ impl Claim {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(self.error("it does not apply what it has received"));
+                return Err(self.error("timed out applying the relay log"));
             }
             if applied != last_applied {
                 (last_applied, progressed) = (applied, Instant::now());
@@ -98,7 +98,7 @@ impl Claim {
         }
     }
 
-    /// Waits until something has come from a place: that comes after the acknowledgement.
+    /// Waits for an event or heartbeat after `from`, which implies the acknowledgement was sent.
     async fn hear_from(&mut self, from: [String; 2], deadline: Instant) -> Result<(), MemberError> {
         let mut heard = None;
         loop {
@@ -111,21 +111,21 @@ impl Claim {
                 }
             }
             if Instant::now() >= deadline {
-                return Err(self.error("it does not reach its primary"));
+                return Err(self.error("replica cannot connect to its primary"));
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// The server that it replicates.
+    /// The server that this replica replicates from.
     async fn source(&mut self) -> Result<Member, MemberError> {
         let [host, port] = self.columns(["Master_Host", "Master_Port"]).await?;
-        let port = port.parse().map_err(|_| self.error("it replicates nobody"))?;
+        let port = port.parse().map_err(|_| self.error("replication is not configured"))?;
         let address = ServerAddress { host, port, socket: None };
         Ok(Member::new(address, self.account.clone()))
     }
 
-    /// How far in the primary's log it has received: a file, and a place in it.
+    /// The primary's binlog file and offset up to which the replica has received events.
     async fn place_received(&mut self) -> Result<[String; 2], MemberError> {
         self.columns(["Master_Log_File", "Read_Master_Log_Pos"]).await
     }

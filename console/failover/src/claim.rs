@@ -1,6 +1,6 @@
-//! Who may give a server orders: one connection at a time, for as long as it lives. A process may stand still
-//! anywhere and wake in another world; whoever has changed that world has ended its connection first.
-//! See `docs/decisions/0052-claims.md`.
+//! Claims: the exclusive right to reconfigure a server, held by one connection while it lives. A
+//! process can pause at any point and resume after the topology has changed. The process that
+//! changed it has killed the old claim's connection first. See `docs/operations/failover.md`.
 
 use crate::{
     SupervisorError,
@@ -17,14 +17,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The named lock of a server that its claim is.
+/// The named lock that represents a server's claim.
 pub(super) const LOCK: &str = "'shardline.claim'";
-/// How long somebody else may go on who has the claim: longer than most deeds take.
+/// Grace period before another holder's claim is revoked. Most actions take less time.
 const PATIENCE: Duration = Duration::from_millis(300);
-/// How long the newest catalog may take to arrive.
+/// Timeout for the newest catalog to arrive.
 const CATALOG_MAX: Duration = Duration::from_secs(1);
 
-/// What the catalog said of a shard when a deed was decided.
+/// A precondition of an action: the shard's topology in the catalog when it was decided.
 #[derive(Clone, Debug)]
 pub struct Premise {
     shard: ShardId,
@@ -35,21 +35,21 @@ pub struct Premise {
 enum Fact {
     Parts {
         primary: ServerAddress,
-        /// The primary too, in any order.
+        /// All servers, including the primary, in any order.
         servers: Vec<ServerAddress>,
-        /// Since when the primary is being replaced, if it is.
+        /// The epoch at which the current handover began, if there is one.
         handover: Option<Epoch>,
     },
     Outside(ServerAddress),
 }
 
 impl Premise {
-    /// The shard is like this, in the handover that began at an epoch or in none.
+    /// Asserts the shard's current topology, and the start epoch of its handover, if any.
     pub fn new(shard: &Shard, handover: Option<Epoch>) -> Self {
         Self::led_by(shard, &shard.primary, handover)
     }
 
-    /// The same with any of its servers for the primary.
+    /// Asserts the shard's set of servers, with `primary` as the primary.
     pub(super) fn led_by(shard: &Shard, primary: &ServerAddress, handover: Option<Epoch>) -> Self {
         let servers = shard.replicas.iter().chain([&shard.primary]).cloned().collect();
         Premise {
@@ -58,7 +58,7 @@ impl Premise {
         }
     }
 
-    /// A server is none of the shard's.
+    /// Asserts that `server` is not a member of the shard.
     pub fn outside(shard: ShardId, server: &ServerAddress) -> Self {
         Premise { shard, fact: Fact::Outside(server.clone()) }
     }
@@ -76,41 +76,41 @@ impl Premise {
         }
     }
 
-    /// A majority of the metadata nodes says that it was so after this was called.
+    /// Confirms with a metadata quorum that the premise held at some time after this call began.
     ///
     /// # Errors
-    /// [`SupervisorError::Moved`] when it was not, [`SupervisorError::Metadata`] when nobody can say.
+    /// [`SupervisorError::Moved`] if it did not, [`SupervisorError::Metadata`] if that is unknown.
     pub async fn confirm(&self, meta: &MetaClient) -> Result<(), SupervisorError> {
         let unknown = |why: &str| SupervisorError::Metadata(why.to_owned());
         let status = meta.cluster_status().await.map_err(|error| unknown(&chain(&error)))?;
         if !status.confirmed {
-            return Err(unknown("no majority answers"));
+            return Err(unknown("no quorum"));
         }
         let deadline = Instant::now() + CATALOG_MAX;
         while meta.catalog().epoch < status.epoch {
             if Instant::now() >= deadline {
-                return Err(unknown("the newest catalog does not arrive"));
+                return Err(unknown("timed out waiting for the newest catalog"));
             }
             tokio::time::sleep(PAUSE).await;
         }
         match self.holds_in(&meta.catalog()) {
             true => Ok(()),
-            false => Err(SupervisorError::Moved(
-                "the shard's servers have changed their parts meanwhile".to_owned(),
-            )),
+            false => {
+                Err(SupervisorError::Moved("the shard's topology changed concurrently".to_owned()))
+            }
         }
     }
 }
 
-/// A server that takes orders from us alone. It ends with this value, or when somebody else claims the server: then
-/// every order fails.
+/// The exclusive right to reconfigure a server. It ends on drop or when another process claims the
+/// server, after which every statement fails.
 pub struct Claim(Member);
 
 impl Claim {
-    /// Claims a server, from whoever has it.
+    /// Claims a server, revoking any other holder's claim.
     ///
     /// # Errors
-    /// The premise is not confirmed, or the server does not answer.
+    /// The premise is not confirmed, or the server does not respond.
     pub async fn new(
         mut member: Member,
         premise: &Premise,
@@ -123,17 +123,19 @@ impl Claim {
             format!("SELECT IF(GET_LOCK({LOCK}, 0), NULL, IFNULL(IS_USED_LOCK({LOCK}), 0))");
         while let Some(other) = member.value(&in_the_way).await? {
             if begun.elapsed() >= ORDER_MAX {
-                return Err(member.error(format!("connection {other} keeps its claim")).into());
+                return Err(member
+                    .error(format!("connection {other} still holds the claim"))
+                    .into());
             }
             if begun.elapsed() >= PATIENCE {
-                // Confirmed after the other was seen: it cannot act by a newer catalog.
+                // Confirm after observing the holder, so it cannot be acting on a newer catalog.
                 premise.confirm(meta).await?;
-                // It may have ended by itself.
+                // The connection may have closed already.
                 drop(member.ask(&format!("KILL CONNECTION {other}"), ORDER_MAX).await);
             }
             tokio::time::sleep(PAUSE).await;
         }
-        // Confirmed after the lock was had: who acts by a newer catalog has yet to take it from us.
+        // Confirm after locking: a process with a newer catalog must still revoke this claim.
         premise.confirm(meta).await?;
         Ok(Claim(member))
     }

@@ -1,7 +1,7 @@
-//! Who acknowledges commits where the servers of a shard are in several zones: when it can be had, only replicas in
-//! other zones than the primary's. Then the loss of the primary's whole zone takes nothing that was acknowledged, and
-//! whoever is left may take over. The catalog says when that is so, and no replica near the primary acknowledges as
-//! long as it does: the word is taken back there first. Pure, as [`crate::group`], of which it is a part.
+//! Chooses which replicas acknowledge commits when a shard spans zones. Whenever possible, only
+//! replicas outside the primary's zone do, so losing that zone loses no acknowledged write and a
+//! survivor can be promoted. The catalog records this mode, and the record is cleared before any
+//! same-zone replica acknowledges again. Part of the [`crate::group`] state machine; no I/O.
 
 use crate::{
     group::Command,
@@ -10,18 +10,18 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 
-/// What is remembered.
+/// State of cross-zone acknowledgement for one shard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Distant {
-    /// Since when no replica of another zone acknowledges.
+    /// Since when no replica in another zone has been acknowledging.
     gone_since: Option<Instant>,
-    /// What the primary had when those near it had just stopped to acknowledge.
+    /// The primary's GTID history just after the same-zone replicas stopped acknowledging.
     settled: Option<History>,
 }
 
 impl Distant {
-    /// What servers and the catalog are to be told while the primary lives. `trusted` says whether a replica has kept
-    /// what it acknowledged.
+    /// Returns the commands for servers and the catalog while the primary is alive. `trusted`
+    /// reports whether a replica still has everything it acknowledged.
     pub(super) fn arrange(
         &mut self,
         now: Instant,
@@ -62,7 +62,7 @@ impl Distant {
             }
             return commands;
         }
-        // One that does not answer may acknowledge all the same.
+        // An unreachable replica may still be acknowledging.
         let acknowledging = |seen: &&Seen| seen.status().is_none_or(|status| status.acknowledges);
         if near().next().is_none() {
             self.settled = None;

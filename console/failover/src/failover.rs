@@ -1,6 +1,6 @@
-//! Replaces a dead primary, in a handover that stands in the catalog: proxies first, then the old
-//! server, then the choice, the catalog, the new server. It may be broken off anywhere and begun
-//! again: the catalog says who the primary is before its server takes a write.
+//! Failover: replaces a dead primary during a handover recorded in the catalog. It waits for the
+//! proxies, fences the old primary, chooses a replica, updates the catalog, then promotes. It can
+//! be interrupted and restarted anywhere, as the catalog names a primary before it accepts writes.
 
 use crate::{
     Supervisor, SupervisorError,
@@ -21,15 +21,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A proxy that does not follow is cut off when its lease ends.
+/// Timeout for proxies to see the handover. One that does not is cut off when its lease expires.
 const FOLLOWED_MAX: Duration = Duration::from_secs(25);
-/// A proxy that renews its lease has the catalog by then.
+/// After this long, a proxy that renews its lease is assumed to have the catalog.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the old primary may take to be told.
+/// Timeout for fencing the old primary.
 const FENCE_MAX: Duration = Duration::from_millis(250);
 
 impl Watch {
-    /// A replica takes the primary's place.
+    /// Promotes a replica and records the outcome in the journal.
     pub(super) async fn promote(&mut self, shard: &Arc<Shard>, since: Epoch, begun: Instant) {
         let supervisor = self.supervisor.clone();
         match self.try_promote(shard, since).await {
@@ -37,14 +37,14 @@ impl Watch {
                 let ms = begun.elapsed().as_millis();
                 let (new, old) = (place(&primary), place(&shard.primary));
                 let text =
-                    format!("{new} has taken the place of {old}, {ms} ms after the decision");
+                    format!("promoted {new} to replace {old}, {ms} ms after the failover decision");
                 self.group.promoted(Instant::now(), &primary, &told);
                 supervisor.note(shard, NoteKind::Done, &text).await;
             }
             Err(error) => {
-                let text = format!("the failover is not done yet: {error}");
+                let text = format!("failover is not complete yet: {error}");
                 supervisor.note(shard, NoteKind::Refused, &text).await;
-                // The next look says whether it can go on.
+                // The next probe decides whether to continue.
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
         }
@@ -55,13 +55,13 @@ impl Watch {
         shard: &Arc<Shard>,
         since: Epoch,
     ) -> Result<(ServerAddress, Vec<ServerAddress>), SupervisorError> {
-        // From here on no proxy sends anything to the old primary, and none waits for it.
+        // After this, no proxy sends to the old primary or waits for it.
         let supervisor = self.supervisor.clone();
         supervisor.followed(since, FOLLOWED_MAX, PATIENCE).await?;
         supervisor.forget_distant(shard).await?;
-        let look = self.last().ok_or_else(|| refused("nobody has looked"))?;
+        let look = self.last().ok_or_else(|| refused("the servers have not been probed yet"))?;
         if look.distant != Supervisor::is_distant(&supervisor.catalog(), shard) {
-            return Err(refused("who acknowledges has changed meanwhile"));
+            return Err(refused("the set of acknowledging replicas changed concurrently"));
         }
         let counted = self.group.counted(look);
         let premise = Premise::new(shard, Some(since));
@@ -82,17 +82,17 @@ impl Watch {
         };
         supervisor.propose(change).await?;
         let new = claims.iter_mut().find(|claim| claim.address == chosen);
-        new.ok_or_else(|| refused("the chosen replica is gone"))?.lead().await?;
+        new.ok_or_else(|| refused("the chosen replica is no longer available"))?.lead().await?;
         drop(claims);
         let premise = Premise::led_by(shard, &chosen, Some(since));
         let others = shard.replicas.iter().filter(|replica| **replica != chosen);
         let told = join_all(others.map(|replica| async {
-            // Who does not answer is told nothing, and acknowledges nothing to the new primary.
+            // Skip an unreachable replica. It acknowledges nothing to the new primary.
             let mut member = supervisor.member(replica);
             member.status().await.ok()?;
             let mut claim = Claim::new(member, &premise, &supervisor.meta).await.ok()?;
             if let Err(error) = claim.follow(&chosen, true).await {
-                tracing::warn!(shard = %shard.name, %error, "a replica does not follow yet");
+                tracing::warn!(shard = %shard.name, %error, "cannot repoint replica to the new primary yet");
             }
             Some(replica.clone())
         }));
@@ -102,8 +102,8 @@ impl Watch {
     }
 }
 
-/// The old primary takes no writes any more, where it can be told. That nothing is acknowledged there
-/// does not depend on it: no replica listens to it.
+/// Makes the old primary read-only if it is reachable. Safety does not depend on this: no replica
+/// receives from it, so none of its commits can be acknowledged.
 async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) {
     let told = async {
         let mut old = supervisor.claim(old, premise).await?;
@@ -112,8 +112,8 @@ async fn fence(supervisor: &Supervisor, old: &ServerAddress, premise: &Premise) 
     };
     match tokio::time::timeout(FENCE_MAX, told).await {
         Ok(Ok(())) => tracing::info!("the old primary is read-only"),
-        Ok(Err(error)) => tracing::info!(%error, "the old primary cannot be told"),
-        Err(_) => tracing::info!("the old primary does not answer"),
+        Ok(Err(error)) => tracing::info!(%error, "cannot fence the old primary"),
+        Err(_) => tracing::info!("timed out fencing the old primary"),
     }
 }
 

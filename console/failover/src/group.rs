@@ -1,12 +1,12 @@
-//! The supervisor's judgement of one shard, as a pure state machine: whether the primary is dead,
-//! whether a replica may take its place, and what servers have to be told. It does no I/O and
-//! reads no clock: [`crate::watch`] looks, steps it, and does what it says.
+//! The supervisor's state machine for one shard: decides whether the primary is dead, whether a
+//! replica may be promoted, and how to reconfigure the servers. It does no I/O and reads no clock;
+//! [`crate::watch`] probes the servers, steps it, and executes its commands.
 //!
-//! No acknowledged write is lost, because a replica counts only while it has kept what it
-//! acknowledged: it was seen to have everything that the primary had a look before, and has
-//! neither been restarted nor stopped since (a restarted one throws away what it had
-//! received and not applied). All replicas that may have acknowledged something must count; the
-//! new primary is one that has what all of them have.
+//! No acknowledged write is lost, because a replica is trusted only while it still has everything
+//! it acknowledged: it was observed with all that the primary had one probe earlier, and has not
+//! been restarted or stopped since (a restart discards received but unapplied events). Every
+//! replica that may have acknowledged a write must be trusted, and the new primary must have all
+//! their transactions.
 
 use crate::{
     distant::Distant,
@@ -23,22 +23,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How patient it is.
+/// Timeouts and limits for failure detection.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// Looks without an answer until a primary can be dead.
+    /// Minimum number of consecutive failed probes before a primary can be declared dead.
     pub failures_min: u32,
-    /// How long nobody has been there.
+    /// How long connections must have been refused or broken before it is declared dead.
     pub gone_after: Duration,
-    /// How long there has been no answer.
+    /// How long it must have been unresponsive before it is declared dead.
     pub silent_after: Duration,
-    /// Failovers of one shard by itself at most, in [`Rules::flapping_window`].
+    /// Maximum number of automatic failovers of one shard within [`Rules::flapping_window`].
     pub failovers_max: usize,
-    /// See there.
+    /// The period over which [`Rules::failovers_max`] is counted.
     pub flapping_window: Duration,
-    /// A switchover whose driver is gone is ended after so long.
+    /// Time after which an abandoned switchover is ended.
     pub switchover_max: Duration,
-    /// How long commits wait for replicas of other zones before those near the primary may acknowledge.
+    /// How long commits wait for other zones before same-zone replicas may acknowledge.
     pub distant_patience: Duration,
 }
 
@@ -56,63 +56,63 @@ impl Default for Rules {
     }
 }
 
-/// What is to be done.
+/// An action for the caller of [`Group::step`] to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Write it down.
+    /// Write a journal entry.
     Note(NoteKind, String),
-    /// The primary is to take writes, with commits that wait for a replica, and to replicate nobody.
+    /// Make the primary writable and semi-synchronous, and stop any replication into it.
     Lead,
-    /// A replica is to take none, and to replicate the primary; whether it acknowledges.
+    /// Make a replica read-only and point it at the primary. The flag enables acknowledgement.
     Follow(ServerAddress, bool),
-    /// A replica that was restarted is to receive again what the primary writes, and to acknowledge it.
+    /// Start the I/O thread of a restarted replica, so that it receives and acknowledges again.
     Listen(ServerAddress),
-    /// A replica is to acknowledge what it replicates, or not to.
+    /// Enable or disable acknowledgement on a replica.
     Acknowledge(ServerAddress, bool),
-    /// The catalog is to say that no replica near the primary acknowledges, or that one may.
+    /// Record in the catalog whether only replicas in other zones acknowledge.
     SetDistant(bool),
-    /// A replica is to be made anew, for this reason.
+    /// Rebuild a replica, for the given reason.
     Rebuild(ServerAddress, String),
-    /// Nothing may be sent to the primary any more, which is dead for this reason.
+    /// Stop all traffic to the primary, which is dead for the given reason.
     BeginFailover(String),
-    /// A replica is to take the primary's place.
+    /// Promote a replica to primary.
     Promote,
-    /// Statements go to the primary again.
+    /// Resume traffic to the primary.
     EndHandover,
 }
 
 /// Whether the primary is alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It answers.
+    /// The primary responds and can write.
     Alive,
-    /// It does not, but that is not enough.
+    /// The primary is failing, but the evidence is not conclusive.
     Doubtful(String),
-    /// It is dead, and why.
+    /// The primary is dead, for the given reason.
     Dead(String),
 }
 
-/// What is remembered of a replica.
+/// State tracked for one replica.
 #[derive(Clone, Copy, Debug)]
 struct Member {
-    /// It has all that it acknowledged.
+    /// It still has everything it acknowledged.
     trusted: bool,
-    /// It may have acknowledged something to this primary.
+    /// It may have acknowledged a write to this primary.
     acknowledges: bool,
-    /// It has applied all that the primary had a look before.
+    /// It has applied everything that the primary had one probe earlier.
     keeps_up: bool,
-    /// It does not receive anything now. When it does again it may have thrown away what it had not applied.
+    /// It is not receiving. When it resumes, it may have discarded its unapplied relay log.
     deaf: bool,
     uptime_s: u64,
 }
 
 impl Member {
-    /// One of which nothing is known: it may have acknowledged anything.
+    /// A replica with no history, which may have acknowledged anything.
     const STRANGER: Self =
         Member { trusted: false, acknowledges: true, keeps_up: false, deaf: true, uptime_s: 0 };
 }
 
-/// One shard.
+/// The state machine of one shard's replica group.
 #[derive(Clone, Debug)]
 pub struct Group {
     rules: Rules,
@@ -120,17 +120,17 @@ pub struct Group {
     failing_since: Option<Instant>,
     failures: u32,
     members: BTreeMap<String, Member>,
-    /// What the primary had at the look before, if it answered.
+    /// The primary's GTID history at its last successful probe.
     primary_had: Option<History>,
     failovers: VecDeque<Instant>,
     handover_seen: Option<(Handover, Instant)>,
     distant: Distant,
-    /// What was noted last, by what it is about.
+    /// The last journal entry on each topic, to suppress repeats.
     said: BTreeMap<String, String>,
 }
 
 impl Group {
-    /// A shard that nothing is known of.
+    /// Creates a state machine with no observations.
     pub fn new(rules: Rules) -> Self {
         Group {
             rules,
@@ -146,7 +146,7 @@ impl Group {
         }
     }
 
-    /// What follows from a look.
+    /// Processes one probe and returns the commands to execute.
     pub fn step(
         &mut self,
         now: Instant,
@@ -168,7 +168,7 @@ impl Group {
             }
         }
         for command in &commands {
-            // From the moment at which it is told it may.
+            // A replica may acknowledge as soon as the command is issued.
             if let Command::Follow(replica, true)
             | Command::Listen(replica)
             | Command::Acknowledge(replica, true) = command
@@ -180,7 +180,7 @@ impl Group {
         commands
     }
 
-    /// The primary has been replaced. Only who was told to follow the new one can have acknowledged something to it.
+    /// Records a promotion. Only the replicas in `told` can have acknowledged to the new primary.
     pub fn promoted(&mut self, now: Instant, new: &ServerAddress, told: &[ServerAddress]) {
         self.failovers.push_back(now);
         self.turn_to(new);
@@ -204,10 +204,10 @@ impl Group {
         });
     }
 
-    /// Takes note of a look, for when it is to judge: a replica counts only for who has seen it keep all that it had.
+    /// Records a probe without acting. A supervisor trusts only replicas that it has observed.
     pub fn remember(&mut self, now: Instant, look: &Look) {
         if self.primary.as_ref() != Some(&look.primary.address) {
-            // Somebody else has replaced it.
+            // Another process replaced the primary.
             self.turn_to(&look.primary.address);
         }
         match look.primary.working() {
@@ -221,7 +221,7 @@ impl Group {
         for replica in &look.replicas {
             let member = self.members.entry(replica.place()).or_insert(Member::STRANGER);
             let Some(status) = replica.status() else {
-                // It may have been restarted until it answers again; then its uptime tells.
+                // If it restarts while unreachable, its uptime reveals that later.
                 continue;
             };
             let follows = status.follows(&source);
@@ -231,7 +231,7 @@ impl Group {
             let connected = status.replication.as_ref().is_some_and(|one| one.connected);
             let has_all = |had: &History| status.received().contains(had);
             let caught_up = follows && connected && self.primary_had.as_ref().is_some_and(has_all);
-            // Who is to be promoted receives nothing any more, and applies what it has.
+            // A promotion candidate stops receiving but keeps applying its relay log.
             let keeps = if follows { !member.deaf } else { status.applies(&source) };
             member.trusted = !restarted && (caught_up || (member.trusted && keeps));
             member.deaf = !follows;
@@ -245,22 +245,22 @@ impl Group {
         }
     }
 
-    /// Dead is a primary that neither we nor any replica that tries can reach.
+    /// The primary is dead if its disk stays full, or neither we nor any replica can reach it.
     pub fn verdict(&self, now: Instant, look: &Look) -> Verdict {
         let since = self.failing_since.map_or(Duration::ZERO, |since| now - since);
         let is_early = |patience| self.failures < self.rules.failures_min || since < patience;
         let (reason, patience) = match &look.primary.answer {
             Answer::Status(status) if !status.disk_full => return Verdict::Alive,
             Answer::Status(_) | Answer::Full(_) => {
-                let reason = "its disk is full, and writes wait for room".to_owned();
+                let reason = "its disk is full, and writes are waiting for space".to_owned();
                 return match is_early(self.rules.silent_after) {
                     true => Verdict::Doubtful(reason),
-                    // It says so itself: nobody else has to.
+                    // The primary reports this itself, so no witness is needed.
                     false => Verdict::Dead(reason),
                 };
             }
             Answer::Strange(reason) => {
-                return Verdict::Doubtful(format!("it answers, but: {reason}"));
+                return Verdict::Doubtful(format!("unexpected response: {reason}"));
             }
             Answer::Gone(reason) => (reason, self.rules.gone_after),
             Answer::Silent(reason) => (reason, self.rules.silent_after),
@@ -275,15 +275,15 @@ impl Group {
         };
         let witnesses: Vec<Replication> = look.replicas.iter().filter_map(of_source).collect();
         if witnesses.is_empty() {
-            return Verdict::Doubtful(format!("{reason}; and no replica can say whether it lives"));
+            return Verdict::Doubtful(format!("{reason}; no replica can confirm that it is down"));
         }
         let connected = witnesses.iter().filter(|one| one.connected).count();
         if connected > 0 {
             return Verdict::Doubtful(format!(
-                "{reason}; but {connected} of its replicas are connected to it"
+                "{reason}; but {connected} of its replicas are still connected to it"
             ));
         }
-        Verdict::Dead(format!("{reason}; its replicas do not reach it either"))
+        Verdict::Dead(format!("{reason}; its replicas cannot reach it either"))
     }
 
     fn in_handover(
@@ -306,7 +306,7 @@ impl Group {
         }
         if look.primary.working().is_some() {
             let kind = handover.kind;
-            let text = format!("{} answers: the {kind} is over", look.primary.place());
+            let text = format!("{} is responding; ending the {kind}", look.primary.place());
             self.say("handover", NoteKind::Decided, text, commands);
             commands.extend([Command::Lead, Command::EndHandover]);
             return;
@@ -317,7 +317,7 @@ impl Group {
         }
     }
 
-    /// The primary answers: everybody gets the part that the catalog says.
+    /// With a healthy primary, reconciles each server with its role in the catalog.
     fn arrange(
         &mut self,
         now: Instant,
@@ -335,13 +335,13 @@ impl Group {
             self.said.remove("lead");
         } else {
             let wrong = if primary.replication.is_some() {
-                "replicates another server"
+                "replicates from another server"
             } else if primary.read_only {
                 "is read-only"
             } else {
-                "does not wait for its replicas"
+                "does not wait for replica acknowledgements"
             };
-            let text = format!("the primary {} {wrong}: set right", look.primary.place());
+            let text = format!("primary {} {wrong}; reconfiguring it", look.primary.place());
             self.say("lead", NoteKind::Seen, text, commands);
             commands.push(Command::Lead);
         }
@@ -349,7 +349,7 @@ impl Group {
         for replica in &look.replicas {
             let topic = format!("replica {}", replica.place());
             let silent = look.distant && replica.near;
-            // Only one that acknowledges takes back what it has written itself and lost.
+            // Only an acknowledging replica accepts back its own lost transactions.
             let lacks_own =
                 |status: &Status| primary.history.has_more_of(status.writer, &status.history);
             let follow = || match replica.status() {
@@ -358,7 +358,7 @@ impl Group {
             };
             let Some(status) = replica.status() else {
                 let reason = replica.trouble().unwrap_or_default();
-                let text = format!("replica {} does not answer: {reason}", replica.place());
+                let text = format!("replica {} is not responding: {reason}", replica.place());
                 self.say(&topic, NoteKind::Seen, text, commands);
                 continue;
             };
@@ -373,7 +373,8 @@ impl Group {
                     commands.push(follow());
                 }
             } else if let Some(gtid) = status.history.missing_in(&primary.history) {
-                let why = format!("it has {gtid}, which the primary lacks and nobody acknowledged");
+                let why =
+                    format!("it has unacknowledged transaction {gtid}, which the primary lacks");
                 commands.push(Command::Rebuild(replica.address.clone(), why));
             } else {
                 commands.push(follow());
@@ -386,7 +387,7 @@ impl Group {
         let late = |address: &ServerAddress| {
             members.get(&place(address)).is_none_or(|member| !member.keeps_up)
         };
-        // Who has much to apply is told later.
+        // Defer the change for a lagging replica, which must apply its relay log first.
         let wanted = wanted.into_iter().filter(
             |command| !matches!(command, Command::Acknowledge(replica, _) if late(replica)),
         );
@@ -409,18 +410,18 @@ impl Group {
             Verdict::Alive => return,
             Verdict::Doubtful(reason) => {
                 if self.failures == self.rules.failures_min {
-                    let text = format!("the primary {place} does not answer: {reason}");
+                    let text = format!("primary {place} is not responding: {reason}");
                     self.say("verdict", NoteKind::Seen, text, commands);
                 }
                 return;
             }
             Verdict::Dead(reason) => reason,
         };
-        let text = format!("the primary {place} is dead: {reason}");
+        let text = format!("primary {place} is down: {reason}");
         self.say("verdict", NoteKind::Seen, text, commands);
         let refusal = match policy {
             FailoverPolicy::Off => {
-                Some("failover is off: shardline shard failover auto".to_owned())
+                Some("failover is off; enable it with shardline shard failover auto".to_owned())
             }
             FailoverPolicy::Auto | FailoverPolicy::Suggest => {
                 self.candidates(look).err().or_else(|| self.flapping(now))
@@ -429,20 +430,21 @@ impl Group {
         match (refusal, policy) {
             (Some(refusal), _) => self.say("failover", NoteKind::Refused, refusal, commands),
             (None, FailoverPolicy::Auto) => {
-                let text = format!("a replica is to take the place of {place}");
+                let text = format!("starting failover from {place}");
                 self.say("failover", NoteKind::Decided, text, commands);
                 commands.push(Command::BeginFailover(reason));
             }
             (None, FailoverPolicy::Suggest | FailoverPolicy::Off) => {
-                let text = "a replica could take over; the policy is suggest: switch by \
-                            shardline shard failover auto, or bring the primary back"
-                    .to_owned();
+                let text =
+                    "a replica can be promoted, but the policy is suggest; run shardline shard \
+                     failover auto, or bring the primary back online"
+                        .to_owned();
                 self.say("failover", NoteKind::Decided, text, commands);
             }
         }
     }
 
-    /// The replicas that may have acknowledged something: the new primary is one of them.
+    /// The replicas that may have acknowledged a write. The new primary must be one of them.
     pub fn counted(&self, look: &Look) -> Vec<ServerAddress> {
         let counted = look.replicas.iter().filter(|seen| self.counts(look, seen));
         counted.map(|seen| seen.address.clone()).collect()
@@ -453,10 +455,10 @@ impl Group {
         !silent && self.members.get(&seen.place()).is_none_or(|member| member.acknowledges)
     }
 
-    /// Whether a replica may take over: all that may have acknowledged something have it still.
+    /// Checks that every replica that may have acknowledged a write still has it.
     ///
     /// # Errors
-    /// Why not, and what to do.
+    /// Promotion is unsafe; the message gives the reason and the remedy.
     pub fn candidates(&self, look: &Look) -> Result<(), String> {
         let mut any = false;
         for replica in &look.replicas {
@@ -467,14 +469,15 @@ impl Group {
             }
             if let Some(reason) = replica.trouble() {
                 return Err(format!(
-                    "no replica is promoted: {place} may alone have acknowledged writes, and does not \
-                     answer ({reason}); bring it or the primary back"
+                    "cannot promote a replica: {place} is not responding ({reason}) and may hold \
+                     the only copy of acknowledged writes; bring it or the primary back online"
                 ));
             }
             if !member.is_some_and(|member| member.trusted) {
                 return Err(format!(
-                    "no replica is promoted: {place} may have lost writes that it acknowledged, since it was \
-                     restarted or stopped and had not caught up; bring the primary back"
+                    "cannot promote a replica: {place} may have lost writes that it \
+                     acknowledged, because it was restarted or stopped and had not caught up; \
+                     bring the primary back online"
                 ));
             }
             any = true;
@@ -482,8 +485,8 @@ impl Group {
         match any {
             true => Ok(()),
             false => {
-                Err("no replica is promoted: none has acknowledged anything; bring the primary \
-                          back"
+                Err("cannot promote a replica: none has acknowledged a write; bring the primary \
+                     back online"
                     .to_owned())
             }
         }
@@ -497,8 +500,8 @@ impl Group {
         let many = self.failovers.len() >= self.rules.failovers_max;
         many.then(|| {
             format!(
-                "no replica is promoted: the shard's primary was replaced {} times within {} s, so that \
-                 something else is wrong; look at its servers, then switch by shardline shard \
+                "cannot promote a replica: the primary was replaced {} times within {} s, which \
+                 suggests another fault; check the shard's servers, then run shardline shard \
                  switchover or wait",
                 self.failovers.len(),
                 window.as_secs()
@@ -506,7 +509,7 @@ impl Group {
         })
     }
 
-    /// Notes something once.
+    /// Emits a journal entry unless it repeats the last one on `topic`.
     fn say(&mut self, topic: &str, kind: NoteKind, text: String, commands: &mut Vec<Command>) {
         if self.said.get(topic) != Some(&text) {
             self.said.insert(topic.to_owned(), text.clone());
@@ -515,8 +518,8 @@ impl Group {
     }
 }
 
-/// Replicas that would hear the primary if they were told to, as after a restart. They may be the only ones that can: then
-/// its commits go on, and it is known to live.
+/// Restarts stopped I/O threads, as left by a replica restart. Those replicas may be the only ones
+/// that can reach the primary; if so, its commits resume and it is known to be alive.
 fn deaf(look: &Look) -> impl Iterator<Item = Command> {
     let source = look.primary.place();
     let is_deaf = move |seen: &&Seen| {
@@ -530,10 +533,10 @@ fn deaf(look: &Look) -> impl Iterator<Item = Command> {
     look.replicas.iter().filter(is_deaf).map(|seen| Command::Listen(seen.address.clone()))
 }
 
-/// The replica that has what all have, the first of the most complete ones.
+/// Chooses the first replica whose history contains those of all the others.
 ///
 /// # Errors
-/// None has: what is missing where, and what to do.
+/// No replica qualifies; the message lists each history and the remedy.
 pub fn choose(histories: &[(ServerAddress, History)]) -> Result<ServerAddress, String> {
     let all = || histories.iter();
     let complete = all().find(|(_, history)| all().all(|(_, other)| history.contains(other)));
@@ -543,8 +546,8 @@ pub fn choose(histories: &[(ServerAddress, History)]) -> Result<ServerAddress, S
     let listed: Vec<String> =
         all().map(|(address, history)| format!("{} has {history}", place(address))).collect();
     Err(format!(
-        "no replica is promoted: none has all that the others have ({}); bring the primary back, or \
-         take away the replicas that are wrong: shardline shard remove-replica",
+        "cannot promote a replica: none has all transactions of the others ({}); bring the \
+         primary back online, or remove the diverged replicas with shardline shard remove-replica",
         listed.join("; ")
     ))
 }

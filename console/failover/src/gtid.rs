@@ -1,17 +1,18 @@
-//! What a server of a replica group has. MariaDB writes positions, `domain-server-number`: numbers of a domain grow,
-//! whoever gives them out, so the last number of each server in each domain says all that a server has. MySQL
-//! writes sets of numbers for each server. Two servers that went apart have numbers of different servers where the
-//! other has none. Pure.
+//! GTID histories of the servers in a replica group. No I/O.
+//!
+//! A MariaDB GTID is `domain-server-number`. Numbers increase within a domain whichever server
+//! assigns them, so the last number per server and domain describes a whole history. MySQL has a
+//! set of numbers per server. Two diverged servers each have GTIDs that the other lacks.
 
 use shardline_binlog::gtid::{GtidSet, parse_uuid};
 use std::{collections::BTreeMap, fmt};
 
-/// Who numbers transactions.
+/// The server that originates a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
-    /// A server of MariaDB, by its `server_id`.
+    /// A MariaDB `server_id`.
     Number(u32),
-    /// One of MySQL, by its `server_uuid`.
+    /// A MySQL `server_uuid`.
     Uuid([u8; 16]),
 }
 
@@ -22,25 +23,25 @@ impl Default for Writer {
 }
 
 impl Writer {
-    /// From `server_id` or `server_uuid`.
+    /// Parses a `server_id` or a `server_uuid`.
     pub fn parse(text: &str) -> Option<Self> {
         let number = text.parse().ok().map(Writer::Number);
         number.or_else(|| parse_uuid(text).map(Writer::Uuid))
     }
 }
 
-/// What a server has.
+/// The set of transactions that a server has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// Of MariaDB: the last number of each server in each domain.
+    /// MariaDB: the last sequence number, by domain and server.
     last: BTreeMap<(u32, u32), u64>,
-    /// Of MySQL.
+    /// MySQL: the GTID set.
     set: GtidSet,
 }
 
 impl History {
-    /// From `gtid_binlog_state`, `gtid_slave_pos`, `Gtid_IO_Pos`, `gtid_executed` or `Retrieved_Gtid_Set`; None when
-    /// it is none of them.
+    /// Parses `gtid_binlog_state`, `gtid_slave_pos`, `Gtid_IO_Pos`, `gtid_executed` or
+    /// `Retrieved_Gtid_Set`; `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<Self> {
         if text.contains(':') {
             return Some(Self { set: text.parse().ok()?, ..Self::default() });
@@ -59,12 +60,12 @@ impl History {
         Some(history)
     }
 
-    /// Whether all of the other is in this one.
+    /// Whether `self` contains all of `other`.
     pub fn contains(&self, other: &History) -> bool {
         other.missing_in(self).is_none()
     }
 
-    /// Whether a server wrote something that is here and that the other lacks.
+    /// Whether `self` has a transaction from `writer` that `other` lacks.
     pub fn has_more_of(&self, writer: Writer, other: &History) -> bool {
         match writer {
             Writer::Number(server) => {
@@ -77,7 +78,7 @@ impl History {
         }
     }
 
-    /// Something of this one that the other lacks.
+    /// Some GTIDs of `self` that `other` lacks; `None` if there are none.
     pub fn missing_in(&self, other: &History) -> Option<String> {
         let found = self.last.iter().find(|(origin, number)| {
             other.last.get(origin).is_none_or(|their_last| their_last < *number)
@@ -89,7 +90,7 @@ impl History {
         (!rest.is_empty()).then(|| rest.to_string())
     }
 
-    /// Both together.
+    /// The union of both histories.
     #[must_use]
     pub fn with(mut self, other: &History) -> Self {
         for (origin, number) in &other.last {
@@ -100,7 +101,7 @@ impl History {
         self
     }
 
-    /// As `gtid_binlog_state` of a server that stands at a position: what others wrote before, then that.
+    /// The `gtid_binlog_state` of a server at `position`: other origins first, then `position`.
     pub fn followed_by(&self, position: &str) -> String {
         let Some(at) = History::parse(position) else { return position.to_owned() };
         let before = History {
@@ -116,7 +117,7 @@ impl History {
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(",")
     }
 
-    /// Whether it has nothing.
+    /// Whether the history has no transactions.
     pub fn is_empty(&self) -> bool {
         self.last.is_empty() && self.set.is_empty()
     }

@@ -1,11 +1,10 @@
-//! The supervisor of shards that are groups of servers: it watches them, gives each its part as
-//! the catalog says, and replaces a primary that is dead. [`group`] judges, [`watch`] looks and
-//! does what it says, [`failover`] and [`switchover`] replace a primary.
+//! The failover supervisor: monitors shards that have replicas, keeps each server in the role that
+//! the catalog assigns, and replaces a dead primary. [`group`] decides, [`watch`] probes and
+//! executes, and [`failover`] and [`switchover`] replace a primary.
 //!
-//! Every proxy process has one; that of the live proxy with the smallest id acts, as the metadata
-//! service confirms with a majority. Nothing depends on there being one alone: each step that
-//! matters is a change of the catalog that names what it was decided from, or an order
-//! under a [`claim`].
+//! Every proxy process runs a supervisor. Only that of the live proxy with the smallest id acts, as
+//! confirmed by a metadata quorum. Safety does not depend on there being only one: every critical
+//! step is either a conditional catalog change or a statement run under a [`claim`].
 
 pub mod gtid;
 pub mod look;
@@ -52,32 +51,32 @@ use std::{
 };
 use watch::Watch;
 
-/// Between two looks at who leads and which shards there are.
+/// Interval between checks of leadership and of the shard list.
 const LEAD_PAUSE: Duration = Duration::from_millis(500);
-/// So many look on beside the one that leads.
+/// Number of standby supervisors that observe alongside the leader.
 const UNDERSTUDIES: usize = 2;
-/// How long servers may take to get their parts when a cluster starts.
+/// Timeout for configuring the servers' roles at cluster startup.
 const SET_UP_MAX: Duration = Duration::from_secs(60);
-/// A proxy renews its lease more often.
+/// A healthy proxy renews its lease more often than this.
 const RENEWED_MS: u64 = 4_000;
-/// Records of shards whose commits only replicas of other zones acknowledge: with the primary of which that is true.
+/// Catalog record kind for shards in which only other zones acknowledge. Its text is the primary.
 const DISTANT: &str = "distant-replicas";
-/// Between two looks at something that is waited for.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Why something was not done.
+/// Why a supervisor operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SupervisorError {
-    /// The metadata service did not take it.
-    #[error("the metadata service: {0}")]
+    /// The metadata service is unavailable or returned an error.
+    #[error("metadata service: {0}")]
     Metadata(String),
-    /// Somebody else was faster.
+    /// A concurrent change invalidated the operation.
     #[error("{0}")]
     Moved(String),
-    /// A server did not do it.
+    /// An operation on a server failed.
     #[error(transparent)]
     Member(#[from] member::MemberError),
-    /// It cannot be done now.
+    /// The operation is not possible in the current state.
     #[error("{0}")]
     Refused(String),
 }
@@ -91,15 +90,15 @@ impl From<ProposeError> for SupervisorError {
     }
 }
 
-/// What a process's supervisor does.
+/// The role of a process's supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
-    /// It acts.
+    /// Probes the servers and acts.
     Leader,
-    /// It looks on: the leader may be lost together with a primary, and who has not seen the replicas before
-    /// could not tell which of them has everything.
+    /// Standby: probes only. The leader may fail together with a primary, and a supervisor that has
+    /// not observed the replicas cannot determine which of them has every write.
     Understudy,
-    /// Others do.
+    /// Idle.
     None,
 }
 
@@ -112,7 +111,7 @@ impl Part {
     }
 }
 
-/// Tells under which lease this process serves, while it does.
+/// Returns the incarnation under which this process serves, if it holds a lease.
 type Incarnations = Box<dyn Fn() -> Option<Incarnation> + Send + Sync>;
 
 /// The supervisor of one process.
@@ -132,7 +131,7 @@ impl std::fmt::Debug for Supervisor {
 }
 
 impl Supervisor {
-    /// With this account on the servers.
+    /// Creates a supervisor that logs in to the servers as `account`.
     pub fn new(meta: Arc<MetaClient>, account: Account) -> Arc<Self> {
         Arc::new(Supervisor {
             meta,
@@ -144,13 +143,13 @@ impl Supervisor {
         })
     }
 
-    /// Tells that this process runs servers.
+    /// Registers the local servers that this process manages.
     pub fn set_local(&self, local: Arc<LocalShards>) {
-        // Told once, by whoever builds the process.
+        // Called once, during process setup.
         let _ = self.local.set(local);
     }
 
-    /// Tells how to know this process's lease.
+    /// Registers the callback that returns this process's incarnation.
     pub fn set_incarnation(
         &self,
         incarnation: impl Fn() -> Option<Incarnation> + Send + Sync + 'static,
@@ -158,11 +157,11 @@ impl Supervisor {
         let _ = self.incarnation.set(Box::new(incarnation));
     }
 
-    /// Gives all servers their parts, before anybody uses the cluster: none is replaced. Returns
-    /// when every primary takes writes, or after a while.
+    /// Configures every server's role before the cluster is used, without failing over. Returns
+    /// when every primary accepts writes, or after a timeout.
     ///
     /// # Errors
-    /// The primary of a shard does not take writes, and why.
+    /// A shard's primary does not accept writes in time.
     pub async fn set_up(self: &Arc<Self>) -> Result<(), String> {
         let deadline = Instant::now() + SET_UP_MAX;
         let shards: Vec<Arc<Shard>> = self.catalog().shards.values().cloned().collect();
@@ -183,7 +182,7 @@ impl Supervisor {
         futures_util::future::try_join_all(all).await.map(|_| ())
     }
 
-    /// Watches until it is told to stop.
+    /// Supervises all shards until shutdown.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
         // After a panic, the tasks of the previous run are gone.
         self.watched.lock().clear();
@@ -202,7 +201,7 @@ impl Supervisor {
             }
             let before = std::mem::replace(&mut *self.part.lock(), part);
             if before != part {
-                tracing::info!(?part, "supervisor of replica groups");
+                tracing::info!(?part, "supervisor role changed");
             }
             self.follow_shards(&tasks);
             if stop.or(tokio::time::sleep(LEAD_PAUSE)).await.is_none() {
@@ -212,7 +211,7 @@ impl Supervisor {
         tasks.stop_within(Duration::from_secs(2)).await;
     }
 
-    /// One task for each shard that has replicas.
+    /// Keeps one watch task running for each shard that has replicas.
     fn follow_shards(self: &Arc<Self>, tasks: &Tasks) {
         let catalog = self.catalog();
         let mut watched = self.watched.lock();
@@ -235,7 +234,7 @@ impl Supervisor {
         }
     }
 
-    /// Whether this process is the one that acts.
+    /// Whether this process is the leading supervisor.
     pub fn leads(&self) -> bool {
         self.part() == Part::Leader
     }
@@ -244,8 +243,8 @@ impl Supervisor {
         *self.part.lock()
     }
 
-    /// The live lease with the smallest id leads, as a majority confirms. As long as none does nobody leads, and
-    /// whoever looked on still does.
+    /// Derives this process's role: the live lease with the smallest proxy id leads. Without a
+    /// quorum there is no leader, and a supervisor that was probing continues as a standby.
     fn find_part(&self, confirmed: Option<&ClusterStatus>) -> Part {
         let mine = self.incarnation.get().and_then(|incarnation| incarnation());
         let (Some(mine), Some(status)) = (mine, confirmed) else { return self.part().looks_on() };
@@ -259,8 +258,8 @@ impl Supervisor {
         }
     }
 
-    /// The catalog of now. A copy: whoever holds the client's own keeps proxies from acknowledging
-    /// newer ones.
+    /// Clones the current catalog. Holding the client's snapshot would keep the proxy from
+    /// acknowledging newer epochs.
     fn catalog(&self) -> Catalog {
         Catalog::clone(&self.meta.catalog())
     }
@@ -269,11 +268,11 @@ impl Supervisor {
         Ok(self.meta.propose(change).await?)
     }
 
-    /// Writes something into the journal; the log has it in any case.
+    /// Writes an entry to the journal, and always to the log.
     async fn note(&self, shard: &Shard, kind: NoteKind, text: &str) {
         tracing::warn!(shard = %shard.name, %kind, "{text}");
         let cut = text.floor_char_boundary(NOTE_BYTES_MAX);
-        // What is tried again and again would push all that has led to it out of the journal.
+        // Skip repeated refusals, which would push their cause out of the journal.
         let supervision = self.meta.catalog().supervision.clone();
         let last = supervision.journal.iter().rfind(|note| note.shard == shard.id);
         if kind == NoteKind::Refused && last.is_some_and(|note| note.text == text[..cut]) {
@@ -286,14 +285,14 @@ impl Supervisor {
             text: text[..cut].to_owned(),
         };
         if let Err(error) = self.propose(change).await {
-            tracing::warn!(shard = %shard.name, %error, "the journal does not take a note");
+            tracing::warn!(shard = %shard.name, %error, "cannot write journal entry");
         }
     }
 
-    /// Waits until every live proxy acts by an epoch or a newer one; those whose lease has ended
-    /// serve nobody. A proxy in the middle of a schema change does not say by which epoch it acts,
-    /// and that change may wait for the very server that is dead: after `patience` one that renews
-    /// its lease is taken to have the catalog, which comes the same way.
+    /// Waits until every live proxy has adopted the epoch `since`; proxies with expired leases do
+    /// not serve. A proxy in a schema change does not report its epoch, and that change may be
+    /// waiting for the dead server. So after `patience`, a proxy that renews its lease is assumed
+    /// to have the catalog, which arrives over the same channel.
     async fn followed(
         &self,
         since: Epoch,
@@ -319,7 +318,7 @@ impl Supervisor {
                 let who = behind.join(", ");
                 let seconds = limit.as_secs_f32();
                 let text =
-                    format!("proxies {who} did not follow the catalog within {seconds:.1} s");
+                    format!("proxies {who} did not adopt the new catalog within {seconds:.1} s");
                 return Err(SupervisorError::Refused(text));
             }
             tokio::time::sleep(PAUSE).await;
@@ -339,18 +338,18 @@ impl Supervisor {
         status.map_err(|error| SupervisorError::Metadata(chain(&error)))
     }
 
-    /// The record that says that no replica near its primary acknowledges, and whether it is about this primary.
+    /// The version of the shard's cross-zone record, and whether it names the current primary.
     fn distant(catalog: &Catalog, shard: &Shard) -> Option<(Epoch, bool)> {
         let record = catalog.records.get(DISTANT)?.get(&shard.id.to_string())?;
         Some((record.version, *record.text == *shardline_admin::server::place(&shard.primary)))
     }
 
-    /// Whether the catalog says that no replica near this primary acknowledges.
+    /// Whether the catalog records that no replica in this primary's zone acknowledges.
     fn is_distant(catalog: &Catalog, shard: &Shard) -> bool {
         Self::distant(catalog, shard).is_some_and(|(_, of_this_primary)| of_this_primary)
     }
 
-    /// Says that no replica near the primary acknowledges, or that one may.
+    /// Sets or clears the record that no replica in the primary's zone acknowledges.
     async fn set_distant(&self, shard: &Shard, on: bool) -> Result<(), SupervisorError> {
         let known = Self::distant(&self.catalog(), shard);
         let (kind, name) = (DISTANT.to_owned(), shard.id.to_string());
@@ -367,7 +366,7 @@ impl Supervisor {
         self.propose(change).await.map(|_| ())
     }
 
-    /// What was said of a primary before must not hold again when that one comes back.
+    /// Clears a former primary's cross-zone record, so it cannot apply if that primary returns.
     async fn forget_distant(&self, shard: &Shard) -> Result<(), SupervisorError> {
         match Self::distant(&self.catalog(), shard) {
             Some((_, false)) => self.set_distant(shard, false).await,
@@ -386,7 +385,7 @@ impl From<SupervisorError> for OperationError {
         match error {
             SupervisorError::Metadata(_) => Self::unavailable("metadata", text),
             SupervisorError::Moved(_) => Self::precondition("changed_meanwhile", text)
-                .hint("ask for it again; shardline shard journal tells what has happened"),
+                .hint("retry; run `shardline shard journal` to see what happened"),
             SupervisorError::Member(_) => Self::unavailable("server", text),
             SupervisorError::Refused(_) => Self::precondition("refused", text),
         }

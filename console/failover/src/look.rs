@@ -1,94 +1,94 @@
-//! What one look at the servers of a shard has found. Plain data; [`crate::member`] asks.
+//! Results of probing the servers of a shard. Plain data; [`crate::member`] runs the queries.
 
 use crate::gtid::{History, Writer};
 use shardline_admin::server::place;
 use shardline_model::catalog::ServerAddress;
 
-/// One look at all servers of a shard.
+/// One probe of all servers of a shard.
 #[derive(Clone, Debug)]
 pub struct Look {
-    /// The primary by the catalog.
+    /// The primary, according to the catalog.
     pub primary: Seen,
-    /// The replicas by the catalog.
+    /// The replicas, according to the catalog.
     pub replicas: Vec<Seen>,
-    /// Whether the catalog says that no replica near this primary acknowledges.
+    /// Whether the catalog records that no replica in this primary's zone acknowledges.
     pub distant: bool,
 }
 
-/// One server.
+/// The probe of one server.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// Where it is.
+    /// The server's address.
     pub address: ServerAddress,
-    /// What it says.
+    /// The probe's outcome.
     pub answer: Answer,
-    /// A replica in the zone of its primary, while others are elsewhere.
+    /// Whether this is a replica in the primary's zone, in a shard with replicas elsewhere.
     pub near: bool,
 }
 
-/// What a server says.
+/// The outcome of probing a server.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// It answers.
+    /// The server returned its status.
     Status(Box<Status>),
-    /// Nobody is there: a connection was refused, or broke.
+    /// The connection was refused or broke.
     Gone(String),
-    /// Somebody is there and did not answer in time.
+    /// The server did not respond in time.
     Silent(String),
-    /// It answers, but not to this account, or not what was asked.
+    /// The server responded, but rejected the account or returned an unexpected result.
     Strange(String),
-    /// Its disk is too full to tell its state.
+    /// The status query failed because the server's disk is full.
     Full(String),
 }
 
-/// The state of a server that answers.
+/// The status of a reachable server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// Whose transactions are its own.
+    /// The id under which the server writes its own transactions.
     pub writer: Writer,
-    /// Seconds since it was started.
+    /// Seconds since the server started.
     pub uptime_s: u64,
-    /// Whether it takes no writes.
+    /// Whether `read_only` is on.
     pub read_only: bool,
-    /// Whether writes wait there for room on its disk.
+    /// Whether writes are waiting for disk space.
     pub disk_full: bool,
-    /// Whether its commits wait for a replica, for ever, before anybody sees them.
+    /// Whether commits are set to wait indefinitely for a replica before they become visible.
     pub waits_for_replica: bool,
-    /// Whether semi-synchronous replication is on at all.
+    /// Whether `rpl_semi_sync_master_enabled` is on.
     pub semi_sync: bool,
-    /// Replicas that acknowledge.
+    /// Number of connected semi-synchronous replicas.
     pub acknowledging: u32,
-    /// Whether it acknowledges what it replicates.
+    /// Whether the server acknowledges events as a replica.
     pub acknowledges: bool,
-    /// All that it has in its log.
+    /// The transactions in the server's binlog.
     pub history: History,
-    /// What it replicates, if it does.
+    /// Replication status; `None` if replication is not configured.
     pub replication: Option<Replication>,
 }
 
-/// A replica's view of its primary.
+/// Replication status of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replication {
-    /// `host:port` of its primary.
+    /// The replication source, as `host:port`.
     pub source: String,
-    /// Whether it is connected to it.
+    /// Whether the I/O thread is connected to the source.
     pub connected: bool,
-    /// Whether it tries to be.
+    /// Whether the I/O thread is running, connected or not.
     pub receiving: bool,
-    /// Whether it applies what it has received.
+    /// Whether the SQL thread is running.
     pub applying: bool,
-    /// Whether it goes on by GTID, as it should.
+    /// Whether replication uses GTID positioning, as required.
     pub by_gtid: bool,
-    /// The last of what it has received.
+    /// The GTIDs received from the source.
     pub received: History,
-    /// Why it does not receive or apply.
+    /// The last error of the SQL thread or the I/O thread.
     pub error: Option<String>,
-    /// Whether the error is one of applying, which does not go away.
+    /// Whether the error is permanent: an apply error, or the source lacks required binlogs.
     pub broken: bool,
 }
 
 impl Seen {
-    /// Its state, if it answers.
+    /// The server's status, if it returned one.
     pub fn status(&self) -> Option<&Status> {
         match &self.answer {
             Answer::Status(status) => Some(status),
@@ -96,17 +96,17 @@ impl Seen {
         }
     }
 
-    /// The same, if it can work.
+    /// The server's status, if it returned one and its disk is not full.
     pub fn working(&self) -> Option<&Status> {
         self.status().filter(|status| !status.disk_full)
     }
 
-    /// `host:port`, for people.
+    /// The address, as `host:port`.
     pub fn place(&self) -> String {
         place(&self.address)
     }
 
-    /// Why there is no state.
+    /// Why the probe failed, if it did.
     pub fn trouble(&self) -> Option<&str> {
         match &self.answer {
             Answer::Status(_) => None,
@@ -119,18 +119,18 @@ impl Seen {
 }
 
 impl Status {
-    /// Whether it follows the server at `source`, and does what a replica does.
+    /// Whether the server replicates from `source` by GTID, with both threads running.
     pub fn follows(&self, source: &str) -> bool {
         self.applies(source) && self.replication.as_ref().is_some_and(|one| one.receiving)
     }
 
-    /// Whether it applies what it has received from the server at `source`.
+    /// Whether the server's SQL thread is applying events from `source` by GTID.
     pub fn applies(&self, source: &str) -> bool {
         let found = self.replication.as_ref();
         found.is_some_and(|one| one.source == source && one.applying && one.by_gtid)
     }
 
-    /// Whether it has the part that it had at another look.
+    /// Whether the server's identity, `read_only` and replication role match those in `other`.
     pub fn has_part_of(&self, other: &Status) -> bool {
         let part = |status: &Status| {
             let replication = status.replication.as_ref();
@@ -141,13 +141,13 @@ impl Status {
         part(self) == part(other)
     }
 
-    /// All that it has, applied or not.
+    /// All transactions that the server has, whether applied or only received.
     pub fn received(&self) -> History {
         let received = self.replication.as_ref().map(|one| one.received.clone());
         self.history.clone().with(&received.unwrap_or_default())
     }
 
-    /// Whether everything that it has received is applied.
+    /// Whether every received transaction has been applied.
     pub fn has_applied_all(&self) -> bool {
         self.replication.as_ref().is_none_or(|one| self.history.contains(&one.received))
     }

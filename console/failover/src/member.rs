@@ -1,5 +1,5 @@
-//! One server of a replica group, over a connection of the supervisor's own: what it says. Every
-//! question has a time limit. Orders need a [`crate::claim::Claim`].
+//! The supervisor's connection to one server of a replica group, used to query its status. Every
+//! query has a timeout. Reconfiguring the server requires a [`crate::claim::Claim`].
 
 use crate::{
     SupervisorError,
@@ -17,23 +17,23 @@ use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use shardline_mysql::account::Account;
 use std::{collections::HashMap, io, time::Duration};
 
-/// How long a server may take to say how it is.
+/// Timeout of a status probe.
 pub const LOOK_MAX: Duration = Duration::from_millis(700);
-/// How long one order may take.
+/// Timeout of one administrative statement.
 pub(super) const ORDER_MAX: Duration = Duration::from_secs(5);
-/// Between two looks at something that is waited for.
+/// Polling interval.
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
 /// `ER_DISK_FULL`.
 const DISK_FULL: u16 = 1021;
-/// The least time for which a commit waits for a replica: others call that for ever.
+/// The shortest semi-synchronous timeout that counts as indefinite.
 const WAIT_MIN_MS: u64 = 3_600_000;
 
-// What follows is in MariaDB's words: see [`Dialect`].
+// These statements use MariaDB's terms; [`Dialect`] translates them.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN ('Uptime', \
      'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')";
 const REPLICATION: &str = "SHOW SLAVE STATUS";
 
-/// Why a server did not do what it was told.
+/// A failed operation on a server.
 #[derive(Debug, thiserror::Error)]
 #[error("{place}: {reason}")]
 pub struct MemberError {
@@ -41,20 +41,20 @@ pub struct MemberError {
     pub(super) reason: String,
 }
 
-/// A server.
+/// A server of a replica group.
 pub struct Member {
-    /// Where it is.
+    /// The server's address.
     pub address: ServerAddress,
     pub(super) account: Account,
     connection: Option<Conn>,
-    /// A connection that is lost is not made anew.
+    /// Whether reconnecting is disabled.
     is_pinned: bool,
-    /// How the server of the connection speaks.
+    /// The dialect of the connected server.
     pub(super) dialect: Dialect,
 }
 
 impl Member {
-    /// A server that is connected to when it is asked.
+    /// Creates a handle that connects on first use.
     pub fn new(address: ServerAddress, account: Account) -> Self {
         Member { address, account, connection: None, is_pinned: false, dialect: Dialect::default() }
     }
@@ -67,7 +67,7 @@ impl Member {
         let connection = match self.connection.take() {
             Some(connection) => connection,
             None if self.is_pinned => {
-                return Err(io::Error::other("the claim on it is lost").into());
+                return Err(io::Error::other("the claim on this server was lost").into());
             }
             None => {
                 let mut connection = Conn::new(login(&self.address, &self.account)).await?;
@@ -79,17 +79,17 @@ impl Member {
         Ok(self.connection.insert(connection))
     }
 
-    /// The number of the connection that is open, if one is.
+    /// The id of the open connection, if any.
     pub fn connection_id(&self) -> Option<u32> {
         self.connection.as_ref().map(Conn::id)
     }
 
-    /// From now on it has the connection that it has, or none.
+    /// Disables reconnecting.
     pub(super) fn pin(&mut self) {
         self.is_pinned = true;
     }
 
-    /// One question; a connection that fails is given up.
+    /// Runs a query with a timeout. Drops the connection on any failure other than an SQL error.
     pub(super) async fn ask(
         &mut self,
         sql: &str,
@@ -109,17 +109,17 @@ impl Member {
             }
             Err(_) => {
                 self.connection = None;
-                Err(self.error(format!("no answer within {limit:?}")))
+                Err(self.error(format!("no response within {limit:?}")))
             }
         }
     }
 
-    /// Connects, and so knows how it speaks.
+    /// Connects if necessary, which also detects the dialect.
     pub(super) async fn connect(&mut self) -> Result<(), MemberError> {
         if self.connection.is_some() { Ok(()) } else { self.ask("DO 0", ORDER_MAX).await.map(drop) }
     }
 
-    /// How it is. A connection that turns out to be dead is made anew once.
+    /// Probes the server. Reconnects once if the existing connection is dead.
     pub async fn look(&mut self) -> Seen {
         let had_connection = self.connection.is_some();
         let mut answer = self.look_once().await;
@@ -148,23 +148,23 @@ impl Member {
             Ok(Ok((Some(state), counters, replication))) => {
                 match status_of(self.dialect, state, counters, replication) {
                     Some(status) => Answer::Status(Box::new(status)),
-                    None => Answer::Strange("it does not tell its state".to_owned()),
+                    None => Answer::Strange("cannot parse the server's status".to_owned()),
                 }
             }
-            Ok(Ok((None, ..))) => Answer::Strange("it does not tell its state".to_owned()),
+            Ok(Ok((None, ..))) => Answer::Strange("the status query returned no rows".to_owned()),
             Ok(Err(mysql_async::Error::Server(error))) if error.code == DISK_FULL => {
                 Answer::Full(error.to_string())
             }
             Ok(Err(error @ mysql_async::Error::Server(_))) => Answer::Strange(chain(&error)),
             Ok(Err(error)) => Answer::Gone(chain(&error)),
-            Err(_) => Answer::Silent(format!("no answer within {LOOK_MAX:?}")),
+            Err(_) => Answer::Silent(format!("no response within {LOOK_MAX:?}")),
         }
     }
 
-    /// Its state now.
+    /// Queries the server's current status.
     ///
     /// # Errors
-    /// It does not tell.
+    /// The probe fails.
     pub async fn status(&mut self) -> Result<Status, MemberError> {
         let seen = self.look().await;
         match seen.answer {
@@ -176,27 +176,27 @@ impl Member {
         }
     }
 
-    /// Whether a question has an answer with rows.
+    /// Whether `sql` returns any rows.
     ///
     /// # Errors
-    /// There is no answer.
+    /// The query fails or times out.
     pub async fn is_busy(&mut self, sql: &str) -> Result<bool, MemberError> {
         Ok(!self.ask(sql, ORDER_MAX).await?.is_empty())
     }
 
-    /// All values of an answer, as text.
+    /// Runs a query and returns all values as strings.
     pub(super) async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MemberError> {
         let rows = self.ask(sql, ORDER_MAX).await?.into_iter();
         Ok(rows.map(|row| row.unwrap_raw().into_iter().map(text).collect()).collect())
     }
 
-    /// The first value of an answer.
+    /// Runs a query and returns the first value of the first row.
     pub(super) async fn value(&mut self, sql: &str) -> Result<Option<String>, MemberError> {
         let rows = self.ask(sql, ORDER_MAX).await?;
         Ok(rows.into_iter().next().and_then(|mut row| row.take(0)).flatten())
     }
 
-    /// What it says of its replication; nothing where it has none.
+    /// Reads two columns of `SHOW SLAVE STATUS`; empty strings if the server is not a replica.
     pub(super) async fn columns(&mut self, names: [&str; 2]) -> Result<[String; 2], MemberError> {
         self.connect().await?;
         let row = self.ask(&self.dialect.says(REPLICATION), ORDER_MAX).await?.into_iter().next();
@@ -204,11 +204,11 @@ impl Member {
         Ok(names.map(|name| text(value(name))))
     }
 
-    /// Whether its log begins with its first transaction, so that an empty server can be made its
-    /// replica.
+    /// Whether the binlog goes back to the server's first transaction, so that an empty server can
+    /// replicate from it.
     ///
     /// # Errors
-    /// It does not tell.
+    /// A query fails.
     pub async fn has_whole_log(&mut self) -> Result<bool, MemberError> {
         self.connect().await?;
         if self.dialect == Dialect::Mysql {
@@ -250,7 +250,7 @@ fn status_of(
         semi_sync: state.take::<u8, _>(2)? != 0,
         waits_for_replica: timeout >= WAIT_MIN_MS && point == "AFTER_SYNC" && alone != 0,
         acknowledging: counter("rpl_semi_sync_master_clients").unwrap_or(0) as u32,
-        // A connection goes on as it began, whatever is wanted by now.
+        // A replication connection keeps its initial mode even if the variable has changed.
         acknowledges: state.take::<u8, _>(7)? != 0
             || named("rpl_semi_sync_slave_status").is_some_and(|text| text == "ON"),
         history: History::parse(&state.take::<String, _>(6)?)?,
@@ -287,7 +287,7 @@ fn replication_of(dialect: Dialect, mut row: Row) -> Option<Replication> {
     })
 }
 
-/// A value as text; nothing for NULL.
+/// Converts a value to a string. NULL becomes the empty string.
 fn text(value: Option<Value>) -> String {
     match value {
         Some(Value::Bytes(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
@@ -300,7 +300,7 @@ fn text(value: Option<Value>) -> String {
     }
 }
 
-/// The primary does not have what the replica asks for, as MariaDB and MySQL number it.
+/// MariaDB's and MySQL's error numbers for a primary that lacks the requested binlog events.
 const FATAL_READ: [&str; 2] = ["1236", "13114"];
 
 impl From<MemberError> for OperationError {

@@ -1,5 +1,5 @@
-//! What a server of a replica group is told, by whoever has the claim on it. Nothing is decided here. The words are
-//! MariaDB's: see [`Dialect`].
+//! Administrative commands that a claim holder runs on a server of a replica group. No decisions
+//! are made here. The SQL uses MariaDB's terms; [`Dialect`] translates them.
 
 use crate::{
     claim::Claim,
@@ -10,68 +10,68 @@ use shardline_admin::dialect::Dialect;
 use shardline_model::{catalog::ServerAddress, sql::quote_string};
 use std::time::{Duration, Instant};
 
-/// How long a replica may take to apply what it has received.
+/// Timeout for a replica to apply its relay log.
 const APPLY_MAX: Duration = Duration::from_secs(120);
-/// Longer than anybody waits: the most that MySQL takes, 49 days.
+/// Enables lossless semi-synchronous commits, with MySQL's maximum timeout of 49 days.
 const WAITING_COMMITS: [&str; 4] = [
     "SET GLOBAL rpl_semi_sync_master_timeout = 4294967295",
     "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC",
     "SET GLOBAL rpl_semi_sync_master_wait_no_slave = ON",
     "SET GLOBAL rpl_semi_sync_master_enabled = ON",
 ];
-/// Somebody has asked MySQL to refuse writes, and waits; or it does so already.
+/// Returns a row if MySQL's `super_read_only` is on, or a request for it is waiting for a lock.
 const PENDING: &str = "SELECT 1 FROM DUAL WHERE @@super_read_only OR EXISTS \
      (SELECT 1 FROM information_schema.processlist WHERE info LIKE 'SET GLOBAL super_read_only%' \
      AND state LIKE 'Waiting for %lock%')";
-/// It is seen at once.
+/// Timeout for that request to appear in the process list. It normally does at once.
 const PENDING_MAX: Duration = Duration::from_secs(2);
-/// Everybody's connections; not those of replicas, and not our own.
+/// Lists client connections, excluding replication threads and our own connection.
 const CLIENTS: &str = "SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
      AND command NOT LIKE 'Binlog Dump%' AND command NOT IN ('Daemon', 'Slave_IO', 'Slave_SQL', \
      'Slave_worker') AND user NOT IN ('system user', 'event_scheduler', 'unauthenticated user')";
-/// A replica that lets go of its primary calls there once more, and waits so long for one that hangs.
+/// A stopping replica connects to its primary once more. This limits the wait if the primary hangs.
 const SHORT_FAREWELL: &str = "SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = 1";
 
 impl Claim {
-    /// One order.
+    /// Runs one administrative statement.
     pub(super) async fn order(&mut self, sql: &str) -> Result<(), MemberError> {
         self.ask(sql, ORDER_MAX).await.map(drop)
     }
 
-    /// One order in MariaDB's words.
+    /// Translates a statement from MariaDB's terms and runs it.
     pub(super) async fn order_of_its_own(&mut self, sql: &str) -> Result<(), MemberError> {
         self.order(&self.dialect.says(sql)).await
     }
 
-    /// It takes no writes any more, from nobody.
+    /// Makes the server read-only.
     ///
     /// # Errors
-    /// It refuses, or there is no answer.
+    /// The statement fails or times out.
     pub async fn refuse_writes(&mut self) -> Result<(), MemberError> {
         self.order(self.dialect.refuse_writes()).await
     }
 
-    /// It replicates from nobody any more.
+    /// Stops replication and removes its configuration.
     ///
     /// # Errors
-    /// It refuses, or there is no answer.
+    /// A statement fails or times out.
     pub async fn stop_replicating(&mut self) -> Result<(), MemberError> {
         self.order_of_its_own("STOP SLAVE").await?;
         self.order_of_its_own("RESET SLAVE ALL").await
     }
 
-    /// Its commits wait for nobody any more.
+    /// Stops commits from waiting for replica acknowledgements.
     ///
     /// # Errors
-    /// It refuses, or there is no answer.
+    /// The statement fails or times out.
     pub async fn stop_waiting(&mut self) -> Result<(), MemberError> {
         self.order_of_its_own("SET GLOBAL rpl_semi_sync_master_enabled = OFF").await
     }
 
-    /// Makes it a primary: it applies what it has received, then it takes writes.
+    /// Promotes the server: applies its relay log, then makes it writable.
     ///
     /// # Errors
-    /// It does not; it may be told again.
+    /// A step fails. The call can be retried.
     pub async fn lead(&mut self) -> Result<(), MemberError> {
         if self.status().await?.replication.is_some() {
             self.apply_all().await?;
@@ -83,10 +83,10 @@ impl Claim {
         self.order("SET GLOBAL read_only = OFF").await
     }
 
-    /// Stops receiving and waits until all that was received is applied; what it has then.
+    /// Stops the I/O thread and waits for the relay log to be applied. Returns the GTID history.
     ///
     /// # Errors
-    /// It does not apply it, or not in time.
+    /// The SQL thread has stopped, or the wait times out.
     pub async fn apply_all(&mut self) -> Result<History, MemberError> {
         self.order_of_its_own("STOP SLAVE IO_THREAD").await?;
         let deadline = Instant::now() + APPLY_MAX;
@@ -98,21 +98,23 @@ impl Claim {
             let stopped = status.replication.as_ref().is_some_and(|one| !one.applying);
             if stopped {
                 let error = status.replication.and_then(|one| one.error).unwrap_or_default();
-                return Err(self.error(format!("it does not apply what it has received: {error}")));
+                return Err(self.error(format!(
+                    "the SQL thread stopped before applying the relay log: {error}"
+                )));
             }
             if Instant::now() >= deadline {
                 let limit = APPLY_MAX.as_secs();
-                return Err(self.error(format!("it has not applied all within {limit} s")));
+                return Err(self.error(format!("relay log not applied within {limit} s")));
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// Ends all clients' connections, and waits until they are gone, so that nobody is told of a commit
-    /// any more.
+    /// Kills all client connections and waits until they are gone, so that no further commit can be
+    /// acknowledged to a client.
     ///
     /// # Errors
-    /// Some are left.
+    /// Some connections remain after the timeout.
     pub async fn end_clients(&mut self) -> Result<(), MemberError> {
         self.end_clients_but(None).await
     }
@@ -127,10 +129,10 @@ impl Claim {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                return Err(self.error(format!("{} connections do not end", ids.len())));
+                return Err(self.error(format!("cannot kill {} connections", ids.len())));
             }
             for id in ids {
-                // It may have ended by itself.
+                // The connection may have closed already.
                 let _ = self.order(&format!("KILL CONNECTION {id}")).await;
             }
             tokio::time::sleep(PAUSE).await;
@@ -142,10 +144,10 @@ impl Claim {
         self.order_of_its_own(&sql).await
     }
 
-    /// Makes it a replica of `source`, from where it is, that acknowledges or does not.
+    /// Makes the server a replica of `source` from its current position, acknowledging or not.
     ///
     /// # Errors
-    /// It is none yet; it may be told again.
+    /// A step fails. The call can be retried.
     pub async fn follow(
         &mut self,
         source: &ServerAddress,
@@ -153,11 +155,13 @@ impl Claim {
     ) -> Result<(), MemberError> {
         self.step_down().await?;
         self.order_of_its_own("STOP SLAVE").await?;
-        // What had waited is among what it has only now.
+        // Commits that were waiting for an acknowledgement appear in the history only now.
         let has = self.status().await?.history;
         let all = Member::new(source.clone(), self.account.clone()).status().await?.history;
         if let Some(gtid) = has.missing_in(&all) {
-            return Err(self.error(format!("it has {gtid}, which its primary lacks")));
+            return Err(
+                self.error(format!("replica has transaction {gtid}, which its primary lacks"))
+            );
         }
         self.set_acknowledges(acknowledges).await?;
         let dialect = self.dialect;
@@ -166,7 +170,7 @@ impl Claim {
                 self.order(SHORT_FAREWELL).await?;
                 self.value("SELECT @@gtid_binlog_pos").await?
             }
-            // It knows by itself what it has.
+            // MySQL positions itself automatically.
             Dialect::Mysql => None,
         };
         if let Some(own) = own.filter(|own| !own.is_empty()) {
@@ -181,7 +185,7 @@ impl Claim {
             ("MASTER_HEARTBEAT_PERIOD", "0.25".to_owned()),
         ];
         if self.account.roots.is_some() {
-            // The replica has the authority's certificate under a name of its own.
+            // The path of the CA certificate is specific to the replica.
             let path = self.value("SELECT @@global.ssl_ca").await?.unwrap_or_default();
             options.extend([
                 ("MASTER_SSL", "1".to_owned()),
@@ -189,7 +193,7 @@ impl Claim {
                 ("MASTER_SSL_VERIFY_SERVER_CERT", "1".to_owned()),
             ]);
         } else if dialect == Dialect::Mysql {
-            // Without TLS the password is sent for this key alone.
+            // Without TLS, the password must be encrypted with the source's public key.
             options.push(("GET_MASTER_PUBLIC_KEY", "1".to_owned()));
         }
         let options = options.into_iter();
@@ -202,22 +206,22 @@ impl Claim {
         self.order_of_its_own("START SLAVE").await
     }
 
-    /// It is no primary any more, if it was one: it has no clients, takes no writes and waits for no replica.
+    /// Demotes the server: kills its clients, makes it read-only and disables semi-sync waits.
     pub(super) async fn step_down(&mut self) -> Result<(), MemberError> {
         self.end_clients().await?;
         if self.dialect == Dialect::Mysql {
             return self.shut_out().await;
         }
         self.refuse_writes().await?;
-        // Whoever came in between.
+        // Kill clients that connected in the meantime.
         self.end_clients().await?;
-        // Nobody waits here any more who could be told of a commit by this. The thread that applies may
-        // wait too, for a replica that will not come: stopping it would wait for that.
+        // No client is left to receive a commit acknowledgement. The SQL thread may also be waiting
+        // for a replica that will never connect, which would block stopping it.
         self.stop_waiting().await
     }
 
-    /// The same for MySQL, where commits go on waiting whose clients are gone, and nobody refuses writes before they are
-    /// done. Who asks for that keeps others from beginning any; then the waiting may end.
+    /// Demotes a MySQL server, where killed clients' commits keep waiting and block read-only mode.
+    /// A pending `super_read_only` blocks new commits, so the waits can then be released.
     async fn shut_out(&mut self) -> Result<(), MemberError> {
         let mut other = Member::new(self.address.clone(), self.account.clone());
         other.connect().await?;
@@ -228,7 +232,7 @@ impl Claim {
             while Instant::now() < deadline && !self.is_busy(PENDING).await? {
                 tokio::time::sleep(PAUSE).await;
             }
-            // Whoever came in between.
+            // Kill clients that connected in the meantime.
             self.end_clients_but(own).await?;
             self.stop_waiting().await
         };

@@ -1,26 +1,26 @@
-//! Times without a majority of the metadata nodes, in which no primary is replaced. The journal is in the catalog, so it is told
-//! afterwards. Pure.
+//! Tracks losses of metadata quorum, during which no failover is possible. The journal is stored in
+//! the catalog, so an outage is recorded after it ends. No I/O.
 
 use std::{
     ops::Range,
     time::{Duration, Instant},
 };
 
-/// Shorter ones are elections.
+/// Shorter outages are treated as leader elections.
 const LENGTH_MIN: Duration = Duration::from_secs(5);
-/// Who does not come to lead so soon after one was cut off alone, or leaves the note to another.
+/// Only a supervisor that leads this soon after an outage records it: it may have been local.
 const TOLD_WITHIN: Duration = Duration::from_secs(15);
 
-/// What one supervisor knows of them.
+/// One supervisor's view of quorum outages.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
     since: Option<Instant>,
-    /// The last one, until it is told.
+    /// The last outage, until it is recorded.
     over: Option<Range<Instant>>,
 }
 
 impl Outage {
-    /// After a question to the metadata service, from its beginning to its end: the note that is due, if any.
+    /// Processes a metadata query that ran during `asked`. Returns a journal entry if one is due.
     pub(super) fn step(
         &mut self,
         asked: Range<Instant>,
@@ -38,8 +38,9 @@ impl Outage {
         let over =
             self.over.take_if(|_| leads).filter(|over| asked.end - over.end < TOLD_WITHIN)?;
         Some(format!(
-            "for {} s the supervisor has reached no majority of the metadata nodes, and could not have replaced a \
-             primary; see that they do not fail together: shardline cluster nodes",
+            "for {} s the supervisor had no quorum of metadata nodes and could not have \
+             performed a failover; make sure that the nodes do not fail together: shardline \
+             cluster nodes",
             (over.end - over.start).as_secs()
         ))
     }

@@ -1,5 +1,5 @@
-//! Gives an empty server all that another one has, while that one works: where the log of a primary does not go back to
-//! its beginning any more. MariaDB's are dumped and loaded, MySQL's clone themselves.
+//! Provisions an empty server from a running one, for when the primary's binlog no longer goes back
+//! to the beginning. MariaDB uses dump and load; MySQL uses the clone plugin.
 
 use crate::{
     claim::{Claim, LOCK},
@@ -29,24 +29,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Whose transaction marks a server that has only a part of a copy: a domain of MariaDB's, a server of MySQL's.
+/// The MariaDB GTID domain and MySQL server UUID that mark an incomplete copy.
 const NO_DOMAIN: &str = "4294967294";
 const NO_SERVER: &str = "ffffffff-ffff-ffff-ffff-ffffffffffff";
-/// How long a copy may take.
 const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
 const PACKETS: &str = "--max-allowed-packet=1G";
-/// How long a server that has cloned another one may take to be there again.
+/// Timeout for a server to restart after cloning.
 const BACK_MAX: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Gives `target`, which is empty, all that `source` has now. What comes later it gets as a replica. It takes as long as
-/// reading all rows does.
+/// Copies all data from `source` to the empty `target`, which gets later changes by replication.
+/// Takes as long as reading all rows.
 ///
 /// # Errors
-/// A program is missing, or a server refuses something. The target is of no use then.
+/// A binary is missing, or a server returns an error. The target is then unusable.
 pub async fn provision(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
     let (from, to) = (place(source), place(&target.address));
-    tracing::info!(from, to, "a server gets all that another one has");
+    tracing::info!(from, to, "provisioning server from a full copy");
     let server = Server::connect(&from, source, &target.account).await?;
     mark_incomplete(&mut target).await?;
     match target.dialect {
@@ -55,14 +54,14 @@ pub async fn provision(source: &ServerAddress, mut target: Claim) -> Result<(), 
     }
 }
 
-/// Takes from a replica all that it has but accounts: what nobody acknowledged is lost.
+/// Wipes a replica except for its accounts. Its unacknowledged transactions are lost.
 ///
 /// # Errors
-/// It refuses something, or the claim is lost.
+/// A statement fails, or the claim is lost.
 pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
     mark_incomplete(target).await?;
     if target.dialect == Dialect::Mysql {
-        // What it clones takes the place of everything.
+        // The clone replaces all data anyway.
         return Ok(());
     }
     target.order("SET SESSION foreign_key_checks = 0").await?;
@@ -74,11 +73,11 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
     Ok(())
 }
 
-/// Gives it a transaction that no primary has. Where its copy is broken off, it is not taken for a replica that has
-/// what its history says. What the claim does from here on is not logged.
+/// Writes a GTID that no primary has, so an interrupted copy is never mistaken for a valid replica.
+/// Also disables binary logging for the claim's session.
 async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
     if is_incomplete(&target.status().await?.history) {
-        // What still loads a copy of before.
+        // Kill any client that is still loading an earlier copy.
         target.end_clients().await?;
     } else {
         target.step_down().await?;
@@ -104,7 +103,7 @@ fn is_incomplete(history: &History) -> bool {
     history.to_string().split(',').map(str::trim).any(is_mark)
 }
 
-/// By a dump, with the accounts that there were before it.
+/// Provisions a MariaDB server: copies the accounts, then dumps and loads the data.
 async fn load(
     mut server: Server,
     source: &ServerAddress,
@@ -120,7 +119,7 @@ async fn load(
     let others = others.filter(|name| !is_dumped(name));
     let others = others.map(|name| format!("--ignore-database={name}"));
     let all: Vec<String> = all.map(str::to_owned).chain(others).collect();
-    // The client begins only while the claim is ours, and who takes that ends all clients.
+    // The client starts only while we hold the claim, and a new holder kills all clients.
     let head = format!(
         "DELIMITER //\nIF NOT (IS_USED_LOCK({LOCK}) <=> {}) THEN SIGNAL SQLSTATE '45000' \
          SET MESSAGE_TEXT = 'the claim on it is lost'; END IF//\nDELIMITER ;\nSET SESSION sql_log_bin = 0;\n",
@@ -132,17 +131,17 @@ async fn load(
         let to = LoginFile::write(&scratch.0.join("to"), &to, &login, Dialect::Mariadb)?;
         pipe(&scratch.0, &from, &to, &head, &all)
     });
-    let broken = |error| OperationError::failed("broken", format!("a worker ended: {error}"));
+    let broken = |error| OperationError::failed("broken", format!("worker task failed: {error}"));
     let at = piped.await.map_err(broken)??;
     let Position { file, offset } =
-        at.ok_or_else(|| Tool::Dump.failed("it does not say where the log was"))?;
+        at.ok_or_else(|| Tool::Dump.failed("its output has no binlog position"))?;
     let has = position(&mut server, &file, offset).await?.unwrap_or_default().to_string();
-    // Those that came while it was dumped. Where their statements come again, replicas pass over them.
+    // Copy accounts created during the dump. Replicas skip their statements if they recur.
     copy_accounts(&mut server, &mut target).await?;
-    // The last of a domain is where it stands.
+    // The last GTID listed for a domain is its current position.
     let state = History::parse(&before).map(|before| before.followed_by(&has));
     let state = state.filter(|state| !state.is_empty()).unwrap_or(has.clone());
-    // One statement, so that it is not left between its mark and its history.
+    // Use one statement, so the server is never left with neither the marker nor its history.
     let (state, has) = (quote_string(&state), quote_string(&has));
     let placed = format!(
         "BEGIN NOT ATOMIC RESET MASTER; SET GLOBAL gtid_binlog_state = {state}; \
@@ -188,7 +187,7 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
     Ok(())
 }
 
-/// By the servers' own plugin. The target is started again by whoever runs it.
+/// Provisions a MySQL server with the clone plugin. The target's process manager restarts it.
 async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), OperationError> {
     let (name, account) = (place(&target.address), target.account.clone());
     target.order("SET GLOBAL super_read_only = OFF").await?;
@@ -202,7 +201,7 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
         source.port,
         quote_string(&account.password)
     );
-    // It ends with the server: what has become of it is seen afterwards.
+    // The server restarts during the statement, so check the outcome afterwards.
     let cloned = target.ask(&sql, COPY_MAX).await;
     let deadline = Instant::now() + BACK_MAX;
     let mut member = Member::new(target.address.clone(), account.clone());
@@ -216,14 +215,17 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
                     .hint("both servers need the plugin mysql_clone.so"));
             }
             (_, Ok(_)) if Instant::now() >= deadline => {
-                return Err(OperationError::timed_out("clone", format!("{name} does not return")));
+                return Err(OperationError::timed_out(
+                    "clone",
+                    format!("{name} did not come back after cloning"),
+                ));
             }
             _ => tokio::time::sleep(PAUSE).await,
         }
     }
 }
 
-/// A folder for logins and what programs say, which is gone with this value.
+/// A temporary directory for credentials files and tool logs. Removed on drop.
 struct Scratch(PathBuf);
 
 impl Scratch {
@@ -231,8 +233,8 @@ impl Scratch {
         let name = format!("shardline-provision-{}-{}", std::process::id(), place(target));
         let path = std::env::temp_dir().join(name);
         if let Err(error) = fs::create_dir_all(&path) {
-            // What is to be written there says why.
-            tracing::warn!(path = %path.display(), %error, "no folder for logins");
+            // The first write into the directory reports the error.
+            tracing::warn!(path = %path.display(), %error, "cannot create scratch directory");
         }
         Self(path)
     }
@@ -244,7 +246,7 @@ impl Drop for Scratch {
     }
 }
 
-/// Dumps one server into another, after the statements of `head`; where its log was, if the dump says so.
+/// Pipes `head` and then a dump into `to`. Returns the dump's binlog coordinates, if present.
 fn pipe(
     scratch: &Path,
     from: &LoginFile,
@@ -276,9 +278,10 @@ fn pipe(
         ended.map_err(|error| tool.failed(&error.to_string()))
     };
     let (loaded, dumped) = (client.wait(), dump.wait());
-    // What the server said tells more than that nobody read on.
+    // The server's error is more useful than a broken pipe.
     Tool::Client.ended(waited(loaded, Tool::Client)?, &client_said)?;
     Tool::Dump.ended(waited(dumped, Tool::Dump)?, &dump_said)?;
-    let copied = copied.unwrap_or_else(|| Err(io::Error::other("a program has no output")));
+    let copied =
+        copied.unwrap_or_else(|| Err(io::Error::other("cannot capture the tool's output")));
     copied.map_err(|error| Tool::Dump.failed(&error.to_string()))
 }

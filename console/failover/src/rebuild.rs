@@ -1,4 +1,4 @@
-//! Makes a replica anew that is broken, or has something that nobody acknowledged.
+//! Rebuilds a replica that is broken or has transactions that were never acknowledged.
 
 use crate::{
     Supervisor,
@@ -17,10 +17,10 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// A replica that could not be made anew is left alone for so long.
+/// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
 
-/// Those of one shard, by their places.
+/// The rebuilds of one shard, by replica address.
 #[derive(Default)]
 pub(super) struct Rebuilds {
     tried: BTreeMap<String, Instant>,
@@ -28,17 +28,17 @@ pub(super) struct Rebuilds {
 }
 
 impl Rebuilds {
-    /// Whether a replica is getting a copy: it is told nothing else meanwhile.
+    /// Whether a copy to the replica is running. It gets no other commands meanwhile.
     pub(super) fn is_busy(&self, replica: &ServerAddress) -> bool {
         self.copies.get(&place(replica)).is_some_and(|copy| !copy.is_finished())
     }
 
-    /// Whether it has been left alone for long enough.
+    /// Whether enough time has passed since the last attempt.
     pub(super) fn is_due(&self, replica: &ServerAddress) -> bool {
         self.tried.get(&place(replica)).is_none_or(|at| at.elapsed() >= REBUILD_PAUSE)
     }
 
-    /// A copy goes on after this, however long it takes; the next look after it makes the server a replica.
+    /// Starts a rebuild. A copy runs in the background; the next probe after it starts replication.
     pub(super) async fn begin(
         &mut self,
         supervisor: &Arc<Supervisor>,
@@ -50,47 +50,48 @@ impl Rebuilds {
         self.tried.insert(key.clone(), Instant::now());
         match renew(supervisor, shard, replica).await {
             Ok(None) => {
-                let text = format!("replica {key} was made anew: {why}");
+                let text = format!("replica {key} was rebuilt: {why}");
                 supervisor.note(shard, NoteKind::Done, &text).await;
             }
             Ok(Some(replica)) => {
-                let text = format!("replica {key} is to get a copy of the primary: {why}");
+                let text = format!("rebuilding replica {key} from a copy of the primary: {why}");
                 supervisor.note(shard, NoteKind::Decided, &text).await;
                 self.copies
                     .insert(key, tokio::spawn(copy(supervisor.clone(), shard.clone(), replica)));
             }
             Err(error) => {
-                let text = format!("replica {key} is of no use: {why}; {}", error.message);
+                let text = format!("replica {key} is unusable: {why}; {}", error.message);
                 supervisor.note(shard, NoteKind::Refused, &text).await;
             }
         }
     }
 }
 
-/// Gives a server that this process runs a new folder. The server again, if the primary's log is not enough for it.
+/// Resets a locally managed server. Returns the claim if the replica still needs a full copy.
 async fn renew(
     supervisor: &Supervisor,
     shard: &Shard,
     mut replica: Claim,
 ) -> Result<Option<Claim>, OperationError> {
-    // Nothing is thrown away unless the primary answers.
+    // Discard nothing unless the primary responds.
     let has_whole_log = supervisor.member(&shard.primary).has_whole_log().await?;
     let address = replica.address.clone();
     let Some(local) = supervisor.local.get().filter(|local| local.runs(&address)) else {
         if supervisor.catalog().supervision.policy != FailoverPolicy::Auto {
-            let text = "it is emptied and gets a copy when the policy is auto: shardline shard failover auto";
+            let text =
+                "wiping and rebuilding it requires the auto policy: shardline shard failover auto";
             return Err(OperationError::precondition("policy", text));
         }
         return Ok(Some(replica));
     };
-    // No claim guards its files. Once it is down nobody but this process brings it back.
+    // No claim protects its files, but once it is down only this process restarts it.
     replica.order("SHUTDOWN").await?;
     local.rebuild(&address).await?;
     let mut replica = supervisor.claim(&address, &Premise::new(shard, None)).await?;
     if !has_whole_log {
         return Ok(Some(replica));
     }
-    // It has a new number, and so takes all that there is. The next look says who is to acknowledge.
+    // With a new server id it accepts all events. The next probe decides who acknowledges.
     replica.follow(&shard.primary, false).await?;
     Ok(None)
 }
@@ -102,10 +103,10 @@ async fn copy(supervisor: Arc<Supervisor>, shard: Arc<Shard>, mut replica: Claim
         provision(&shard.primary, replica).await
     };
     let (kind, text) = match done.await {
-        Ok(()) => {
-            (NoteKind::Done, format!("replica {key} was made anew: it has a copy of the primary"))
+        Ok(()) => (NoteKind::Done, format!("replica {key} was rebuilt from a copy of the primary")),
+        Err(error) => {
+            (NoteKind::Refused, format!("cannot rebuild replica {key}: {}", error.message))
         }
-        Err(error) => (NoteKind::Refused, format!("replica {key} gets no copy: {}", error.message)),
     };
     supervisor.note(&shard, kind, &text).await;
 }

@@ -1,5 +1,5 @@
-//! The judgement of a shard over simulated servers that are killed, stopped and cut off at random:
-//! whoever leads must have every write that was acknowledged, and after peace has come somebody leads.
+//! Runs the failover state machine against simulated servers that are randomly killed, paused and
+//! partitioned. The primary must have every acknowledged write, and writes must resume afterwards.
 
 use crate::{
     group::{Command, Group, Rules, choose},
@@ -14,13 +14,13 @@ use shardline_model::{
 };
 use std::time::{Duration, Instant};
 
-/// The zones of the servers: of nobody's interest, or of two data centres.
+/// Zone layouts: a single zone, or two data centers.
 const ANYWHERE: &[u8] = &[0, 0, 0];
 const TWO_ZONES: &[u8] = &[1, 1, 2, 2];
 const SEEDS: u64 = 50;
 const TICK: Duration = Duration::from_millis(200);
 
-/// A transaction: who made it, and its number.
+/// A transaction: its originating server and sequence number.
 type Made = (usize, u64);
 
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ struct Server {
     receiving: bool,
     applying: bool,
     acknowledges: bool,
-    /// Whom it cannot reach.
+    /// The server that this one cannot reach.
     cut_from: Option<usize>,
 }
 
@@ -45,11 +45,11 @@ struct World {
     tick: u64,
     zones: &'static [u8],
     servers: Vec<Server>,
-    /// Cut off from the supervisor.
+    /// The server that the supervisor cannot reach.
     unseen: Option<usize>,
     primary: usize,
     handover: Option<Handover>,
-    /// With which primary no replica near it acknowledges, as the catalog says.
+    /// The primary for which the catalog records cross-zone acknowledgement.
     distant: Option<usize>,
     acknowledged: Vec<Made>,
     failovers: u32,
@@ -89,14 +89,14 @@ impl World {
         self.answers(replica) && server.receiving && server.source.is_some_and(reaches)
     }
 
-    /// One thing happens to some server.
+    /// Injects or heals one random fault.
     fn fault(&mut self) {
         let any = self.below(self.servers.len() as u64) as usize;
         let at = if self.below(2) == 0 { self.primary } else { any };
         match self.below(12) {
             0 if self.zones != ANYWHERE && self.below(2) == 0 => self.kill_zone(self.zones[at]),
             0 => self.kill(at),
-            // Who runs servers starts them again.
+            // The process manager restarts the servers.
             1..=2 => self.start_all(),
             3 => self.servers[at].stopped = true,
             4..=5 => self.servers.iter_mut().for_each(|server| server.stopped = false),
@@ -114,7 +114,7 @@ impl World {
 
     fn kill(&mut self, at: usize) {
         let server = &mut self.servers[at];
-        // What was received and not applied is thrown away by a server that starts again.
+        // A restart discards received but unapplied events.
         server.received.clear();
         (server.up, server.receiving, server.applying) = (false, false, false);
         (server.read_only, server.semi_sync) = (true, true);
@@ -144,7 +144,7 @@ impl World {
     /// The primary's clients write, replicas receive and apply.
     fn work(&mut self) {
         for leader in 0..self.servers.len() {
-            // Proxies write to the catalog's primary alone, and not while it is replaced.
+            // Proxies write only to the catalog's primary, and never during a handover.
             let writes = leader == self.primary && self.handover.is_none();
             let idle = self.below(4) != 0;
             if writes && !idle && self.answers(leader) && !self.servers[leader].read_only {
@@ -285,8 +285,8 @@ impl World {
         }
     }
 
-    /// As `failover` does it: those that count stop receiving and apply all; the catalog decides; the
-    /// new one leads and the others follow.
+    /// Mirrors a real failover: the candidates stop receiving and apply their relay logs, the
+    /// catalog is updated, the new primary is promoted, and the others are repointed.
     fn promote(&mut self, group: &mut Group, now: Instant) {
         self.distant = self.distant.filter(|primary| *primary == self.primary);
         let counted: Vec<usize> = group.counted(&self.look()).iter().map(number).collect();
@@ -311,7 +311,7 @@ impl World {
             .filter(|made| !self.servers[self.primary].applied.contains(made))
             .collect();
         assert!(missing.is_empty(), "acknowledged and lost: {missing:?}");
-        // The supervisor may die here; the next look goes on.
+        // The supervisor may crash here; the next probe resumes the failover.
         if self.below(4) == 0 {
             return;
         }
@@ -335,11 +335,11 @@ fn number(address: &ServerAddress) -> usize {
     usize::from(address.port) - 1
 }
 
-/// A world and who judges it.
+/// A simulated shard and its supervisors.
 struct Run {
     world: World,
     group: Group,
-    /// Another one, which looks on.
+    /// A standby supervisor.
     understudy: Group,
     start: Instant,
 }
@@ -365,7 +365,7 @@ impl Run {
         }
     }
 
-    /// Some time passes; how much was acknowledged.
+    /// Runs `count` ticks and returns the number of writes acknowledged.
     fn steps(&mut self, count: u32) -> usize {
         let before = self.world.acknowledged.len();
         (0..count).for_each(|_| self.step());
@@ -379,14 +379,14 @@ impl Run {
     }
 }
 
-/// Runs one seed; how many failovers there were.
+/// Runs one seed and returns the number of failovers.
 fn run(seed: u64, zones: &'static [u8]) -> u32 {
     let mut run = Run::new(seed, zones);
     for round in 0..400 {
         if round > 20 && run.world.below(5) == 0 {
             run.world.fault();
         }
-        // Another process takes over, which has looked on or knows nothing.
+        // Occasionally a fresh or a standby supervisor takes over.
         match run.world.below(90) {
             0 => run.group = Group::new(Rules { failovers_max: 1_000, ..Rules::default() }),
             1..=2 => run.group = run.understudy.clone(),
@@ -415,7 +415,7 @@ fn whoever_leads_has_every_acknowledged_write() {
     }
 }
 
-/// The machine is lost that had the primary and the supervisor.
+/// The host of both the primary and the leading supervisor is lost.
 #[test]
 fn who_looked_on_replaces_a_primary_that_is_lost_with_its_supervisor() {
     for seed in 1..=SEEDS {
@@ -429,7 +429,7 @@ fn who_looked_on_replaces_a_primary_that_is_lost_with_its_supervisor() {
     }
 }
 
-/// The supervisor does not reach the primary, and a replica was restarted that does: writes go on.
+/// Writes continue if only a restarted replica, and not the supervisor, can reach the primary.
 #[test]
 fn a_replica_that_was_restarted_listens_to_a_primary_that_others_do_not_reach() {
     for seed in 1..=SEEDS {
@@ -449,7 +449,7 @@ fn a_replica_that_was_restarted_listens_to_a_primary_that_others_do_not_reach() 
     }
 }
 
-/// Half of all servers are gone at once and for good, with the primary or without it.
+/// Half of the servers are lost at once, with or without the primary.
 #[test]
 fn a_zone_that_is_lost_takes_nothing_with_it() {
     for seed in 1..=SEEDS {
@@ -464,7 +464,7 @@ fn a_zone_that_is_lost_takes_nothing_with_it() {
             assert_eq!(run.world.primary != primary, with_primary, "seed {seed}");
             assert!(run.steps(60) > 0, "seed {seed}: writes stop");
             run.check();
-            // Whoever is left may fail too: nobody waits for those that were lost before.
+            // The survivors may fail too: nothing waits for the servers that were lost earlier.
             run.world.start_all();
             assert!(run.steps(100) > 0, "seed {seed}: no peace");
             run.check();

@@ -1,6 +1,6 @@
-//! Replaces a primary that lives, because somebody wants it: new statements wait in the proxies,
-//! what runs may end, and the shard moves on in a fraction of a second. Nothing that commits by
-//! itself fails; a transaction that stays open is rolled back with 1213.
+//! Switchover: replaces a healthy primary on request, in under a second. Proxies hold new
+//! statements while running ones finish. No autocommit statement fails; a transaction that stays
+//! open is rolled back with error 1213.
 
 use crate::{
     Supervisor, SupervisorError,
@@ -22,48 +22,48 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How far behind the new primary may be before anybody is made to wait.
+/// Timeout for the new primary to catch up before clients are paused.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// How long proxies may take to hold statements back.
+/// Timeout for proxies to start holding statements.
 const FOLLOWED_MAX: Duration = Duration::from_millis(2_000);
-/// How long what runs may take to end.
+/// Timeout for running statements to finish.
 const DRAIN_MAX: Duration = Duration::from_millis(250);
-/// How long the old primary may take to stop writing.
+/// Timeout for the old primary to stop writing.
 const LOCK_MAX: Duration = Duration::from_millis(1_500);
 const PAUSE: Duration = Duration::from_millis(2);
-/// How often a switchover is tried that a server could not make, and the pause between: clients go on in it.
+/// Attempts after a server-side failure, and the delay between them, in which clients resume.
 const ATTEMPTS: u32 = 3;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
-/// A server looks at its transactions anew only when nobody has asked for 100 ms.
+/// InnoDB refreshes `innodb_trx` only after it has not been read for 100 ms.
 const TRANSACTIONS_PAUSE: Duration = Duration::from_millis(105);
-/// Statements of clients that run.
+/// Finds a running client statement.
 const RUNNING: &str = "SELECT id FROM information_schema.processlist \
      WHERE user LIKE 'shardline-%' AND command <> 'Sleep' LIMIT 1";
-/// Their open transactions in which none does.
+/// Lists the client connections that are idle in an open transaction.
 const IDLE: &str = "SELECT p.id FROM information_schema.processlist p JOIN \
      information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id \
      WHERE p.user LIKE 'shardline-%' AND p.command = 'Sleep'";
 
-/// What a switchover came to.
+/// The result of a switchover.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default)]
 pub struct Switched {
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// The primary before.
+    /// Address of the old primary.
     pub from: String,
-    /// The primary now.
+    /// Address of the new primary.
     pub to: String,
-    /// For how long statements on the shard waited, in milliseconds.
+    /// How long statements on the shard were paused, in milliseconds.
     pub pause_ms: u64,
 }
 
 impl Supervisor {
-    /// Makes a replica of a shard its primary: the one at `wanted`, or one that has everything. What a server
-    /// cannot do in time, since statements there do not end, is tried again.
+    /// Promotes the replica `wanted`, or any replica that is replicating. Retries after server-side
+    /// failures, such as statements that do not finish in time.
     ///
     /// # Errors
-    /// Why not; the primary is then as it was.
+    /// The switchover fails; the primary is then unchanged.
     pub async fn switchover(
         &self,
         id: ShardId,
@@ -73,7 +73,7 @@ impl Supervisor {
         loop {
             match self.switch_over_once(id, wanted).await {
                 Err(SupervisorError::Member(error)) if attempts < ATTEMPTS => {
-                    tracing::info!(%error, "a switchover is tried again");
+                    tracing::info!(%error, "retrying switchover");
                     attempts += 1;
                     tokio::time::sleep(ATTEMPT_PAUSE).await;
                 }
@@ -88,7 +88,7 @@ impl Supervisor {
         wanted: Option<&str>,
     ) -> Result<Switched, SupervisorError> {
         let shard = self.catalog().shards.get(&id).cloned();
-        let shard = shard.ok_or_else(|| refused("the shard is not there"))?;
+        let shard = shard.ok_or_else(|| refused("the shard does not exist"))?;
         self.forget_distant(&shard).await?;
         let (mut old, mut new) = self.sides(&shard, wanted).await?;
         wait_for(&mut new, &old.status().await?.history, CATCH_UP_MAX).await?;
@@ -110,15 +110,17 @@ impl Supervisor {
             pause_ms: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
         };
         if let Err(error) = leave(&mut old, &to).await {
-            tracing::warn!(shard = %shard.name, %error, "the old primary does not follow yet");
+            tracing::warn!(shard = %shard.name, %error, "cannot make the old primary a replica yet");
         }
         let Switched { from, to, pause_ms, .. } = &switched;
-        let text = format!("{to} has taken the place of {from}, as was asked; pause {pause_ms} ms");
+        let text = format!(
+            "promoted {to} to replace {from} in a planned switchover; paused for {pause_ms} ms"
+        );
         self.note(&shard, NoteKind::Done, &text).await;
         Ok(switched)
     }
 
-    /// Both servers, of which the new one follows the old one.
+    /// Returns the current primary and a matching replica that replicates from it.
     async fn sides(
         &self,
         shard: &Shard,
@@ -136,7 +138,9 @@ impl Supervisor {
                 Ok(status) if status.follows(&source) => {
                     return Ok((self.member(&shard.primary), member));
                 }
-                Ok(_) => reasons.push(format!("{} does not follow the primary", place(replica))),
+                Ok(_) => {
+                    reasons.push(format!("{} is not replicating from the primary", place(replica)))
+                }
                 Err(error) => reasons.push(error.to_string()),
             }
         }
@@ -148,7 +152,7 @@ impl Supervisor {
         Err(SupervisorError::Refused(reason))
     }
 
-    /// The old primary, which is locked until its claim ends.
+    /// Performs the switch. Returns the old primary, which stays locked until its claim ends.
     async fn switch(
         &self,
         shard: &Arc<Shard>,
@@ -162,28 +166,29 @@ impl Supervisor {
             self.followed(since, FOLLOWED_MAX, FOLLOWED_MAX),
         )?;
         if !new.status().await?.follows(&place(&shard.primary)) {
-            return Err(new.error("it does not follow the primary any more").into());
+            return Err(new.error("no longer replicating from the primary").into());
         }
         drain(&mut old).await?;
         old.order("SET SESSION lock_wait_timeout = 1").await?;
         let locked = old.order("FLUSH TABLES WITH READ LOCK");
-        let late = || refused("statements on the shard do not end: see SHOW PROCESSLIST");
+        let late =
+            || refused("statements on the shard did not finish in time; see SHOW PROCESSLIST");
         tokio::time::timeout(LOCK_MAX, locked).await.map_err(|_| late())??;
-        // Nothing is written any more, as long as this connection lives.
+        // The lock blocks all writes for as long as this connection lives.
         let all = old.status().await?.history;
         wait_for(&mut new, &all, LOCK_MAX).await?;
         old.order("DO 0").await?;
         let (from, to) = (shard.primary.clone(), new.address.clone());
         self.propose(Change::SetPrimary { shard: shard.id, since, from, to }).await?;
-        // What fails from here on is set right by whoever watches.
+        // The supervisor repairs any failure from here on.
         if let Err(error) = self.hand_over(shard, since, &mut old, &mut new).await {
-            tracing::warn!(shard = %shard.name, %error, "a switchover is finished by the supervisor");
+            tracing::warn!(shard = %shard.name, %error, "switchover incomplete; the supervisor will finish it");
         }
         Ok(old)
     }
 
-    /// The old primary is locked until nobody listens to it who could acknowledge something, and
-    /// nobody is left who could write there.
+    /// Promotes `new` and repoints the replicas. The old primary stays locked until no replica can
+    /// acknowledge its commits and no client can write to it.
     async fn hand_over(
         &self,
         shard: &Shard,
@@ -208,27 +213,27 @@ impl Supervisor {
 
     async fn give_up(&self, shard: &Shard, since: Epoch, error: &SupervisorError) {
         if let Err(error) = self.propose(Change::EndHandover { shard: shard.id, since }).await {
-            tracing::warn!(shard = %shard.name, %error, "a handover does not end");
+            tracing::warn!(shard = %shard.name, %error, "cannot end the handover");
         }
-        let text = format!("no switchover: {error}");
+        let text = format!("switchover failed: {error}");
         self.note(shard, NoteKind::Refused, &text).await;
     }
 }
 
-/// The old primary gives up its lock, and becomes a replica; it may be one already.
+/// Unlocks the old primary and makes it a replica, unless it already is one.
 async fn leave(old: &mut Claim, new: &ServerAddress) -> Result<(), SupervisorError> {
     if old.status().await?.follows(&place(new)) {
         return Ok(());
     }
     old.end_clients().await?;
     old.refuse_writes().await?;
-    // Whoever came in between waits for the lock, and may be free to write all the same.
+    // Clients that connected meanwhile wait for the lock, and may be exempt from `read_only`.
     old.end_clients().await?;
     old.order("UNLOCK TABLES").await?;
     Ok(old.follow(new, true).await?)
 }
 
-/// Whether a server is meant by `host:port`, its port, or its socket's name (`s1-r1`).
+/// Whether `name` is the server's `host:port`, its port, or its socket name (`s1-r1`).
 pub fn is_called(address: &ServerAddress, name: &str) -> bool {
     let of_socket = || {
         let socket = std::path::Path::new(address.socket.as_deref()?);
@@ -239,7 +244,7 @@ pub fn is_called(address: &ServerAddress, name: &str) -> bool {
         || of_socket().as_deref() == Some(name)
 }
 
-/// Waits until a replica has applied all of that.
+/// Waits until a replica has applied every transaction in `all`.
 async fn wait_for(
     member: &mut Member,
     all: &History,
@@ -252,14 +257,14 @@ async fn wait_for(
         if Instant::now() >= deadline {
             let (place, seconds) = (place(&member.address), limit.as_secs_f32());
             return Err(SupervisorError::Refused(format!(
-                "{place} has not applied {missing} within {seconds:.1} s: it is too far behind"
+                "{place} is lagging: it did not apply {missing} within {seconds:.1} s"
             )));
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Waits until nothing runs, for a while: what stays is cut off.
+/// Waits briefly for clients to finish, then kills connections that are idle in a transaction.
 async fn drain(old: &mut Claim) -> Result<(), SupervisorError> {
     let deadline = Instant::now() + DRAIN_MAX;
     while Instant::now() < deadline {
@@ -272,9 +277,9 @@ async fn drain(old: &mut Claim) -> Result<(), SupervisorError> {
         };
         tokio::time::sleep_until(deadline.min(Instant::now() + pause).into()).await;
     }
-    // Statements may wait for their rows, and would keep everybody from the lock.
+    // Statements blocked on their row locks would keep us from getting the read lock.
     for id in old.texts(IDLE).await?.concat() {
-        // It may have ended by itself.
+        // The connection may have closed already.
         drop(old.order(&format!("KILL CONNECTION {id}")).await);
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Watches one shard: looks at its servers, steps the judgement, and does what it says.
+//! Watches one shard: probes its servers, steps the state machine, and executes its commands.
 
 use crate::{
     Part, Supervisor, SupervisorError,
@@ -22,17 +22,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// Who has not looked for so long has missed something.
+/// After this long without a probe, earlier observations are discarded.
 const BLIND_MAX: Duration = Duration::from_secs(5);
 
-/// One shard under watch.
+/// The supervision loop of one shard.
 pub(super) struct Watch {
     pub(super) supervisor: Arc<Supervisor>,
     shard: ShardId,
     pub(super) group: Group,
-    /// The primary first.
+    /// The shard's servers, primary first.
     members: Vec<Member>,
     last: Option<Look>,
     rebuilds: Rebuilds,
@@ -51,14 +50,14 @@ impl Watch {
         }
     }
 
-    /// Watches until it is told to stop.
+    /// Runs until shutdown.
     pub(super) async fn run(mut self, stop: Shutdown) {
         let mut looked = Instant::now();
         loop {
             let turn = async {
                 let is_seeing = looked.elapsed() < BLIND_MAX;
                 if !is_seeing || self.supervisor.part() == Part::None {
-                    // Things have happened that we have not seen.
+                    // Events may have been missed, so start over.
                     self.group = Group::new(Rules::default());
                 }
                 match self.supervisor.part() {
@@ -75,7 +74,7 @@ impl Watch {
         }
     }
 
-    /// One look, so that this process knows the servers if it has to lead.
+    /// Probes without acting, so that this process is ready to become the leader.
     async fn observe(&mut self) {
         let catalog = self.supervisor.catalog();
         let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
@@ -83,7 +82,7 @@ impl Watch {
         self.group.remember(Instant::now(), &look);
     }
 
-    /// One look, and what follows.
+    /// Probes once and executes the resulting commands. `policy` overrides the catalog's.
     pub(super) async fn tick(&mut self, policy: Option<FailoverPolicy>) {
         let catalog = self.supervisor.catalog();
         let shard = catalog.shards.get(&self.shard).filter(|shard| !shard.replicas.is_empty());
@@ -94,7 +93,7 @@ impl Watch {
         let commands = self.group.step(Instant::now(), &look, handover, policy);
         self.last = Some(look);
         for command in commands {
-            // What was looked at may have been changed meanwhile.
+            // The topology may have changed since the probe.
             let now = self.supervisor.catalog();
             let same = now.shards.get(&self.shard) == Some(&shard)
                 && now.handovers.get(&self.shard).copied() == handover;
@@ -102,24 +101,30 @@ impl Watch {
                 return;
             }
             if let Err(error) = self.obey(&shard, handover.map(|one| one.since), &command).await {
-                tracing::warn!(shard = %shard.name, ?command, %error, "left to the next look");
+                tracing::warn!(shard = %shard.name, ?command, %error, "command failed; deferring to the next probe");
             }
         }
     }
 
-    /// Whether the primary took writes at the last look, or why not.
+    /// Succeeds if the primary accepted writes at the last probe; otherwise gives the reason.
     pub(super) fn serves(&self) -> Result<(), String> {
-        let Some(look) = &self.last else { return Err("nobody has looked".to_owned()) };
+        let Some(look) = &self.last else {
+            return Err("the servers have not been probed yet".to_owned());
+        };
         match look.primary.status() {
             None => Err(look.primary.trouble().unwrap_or_default().to_owned()),
             Some(status) if status.read_only => Err("its primary is read-only".to_owned()),
-            Some(status) if !status.semi_sync => Err("its primary does not wait".to_owned()),
-            Some(status) if status.acknowledging == 0 => Err("no replica acknowledges".to_owned()),
+            Some(status) if !status.semi_sync => {
+                Err("semi-sync is disabled on its primary".to_owned())
+            }
+            Some(status) if status.acknowledging == 0 => {
+                Err("no replica is acknowledging commits".to_owned())
+            }
             Some(_) => Ok(()),
         }
     }
 
-    /// Replicas first, so that none is taken for ahead of its primary.
+    /// Probes the replicas before the primary, so that none appears to be ahead of it.
     async fn look(&mut self, catalog: &Catalog, shard: &Shard) -> Look {
         let wanted = || std::iter::once(&shard.primary).chain(&shard.replicas);
         let same = self.members.iter().map(|member| &member.address).eq(wanted());
@@ -143,7 +148,7 @@ impl Watch {
         Look { primary, replicas, distant }
     }
 
-    /// Claims a server that is still what it was at the last look.
+    /// Claims a server, provided that its role is unchanged since the last probe.
     pub(super) async fn claim(
         &self,
         server: &ServerAddress,
@@ -155,9 +160,10 @@ impl Watch {
         let seen = all.find(|seen| seen.address == *server).and_then(Seen::status);
         match seen.is_some_and(|seen| seen.has_part_of(&now)) {
             true => Ok(claim),
-            false => {
-                Err(SupervisorError::Moved(format!("{} has changed meanwhile", place(server))))
-            }
+            false => Err(SupervisorError::Moved(format!(
+                "the role of {} changed concurrently",
+                place(server)
+            ))),
         }
     }
 
@@ -177,17 +183,17 @@ impl Watch {
             Command::Note(kind, text) => self.supervisor.note(shard, *kind, text).await,
             Command::Lead => {
                 self.claim(&shard.primary, &premise).await?.lead().await?;
-                tracing::info!(shard = %shard.name, "the primary takes writes");
+                tracing::info!(shard = %shard.name, "the primary is accepting writes");
             }
             Command::Follow(replica, acknowledges) => {
                 self.claim(replica, &premise).await?.follow(&shard.primary, *acknowledges).await?;
                 let (replica, source) = (place(replica), place(&shard.primary));
-                tracing::info!(shard = %shard.name, replica, source, "a replica follows");
+                tracing::info!(shard = %shard.name, replica, source, "replication started");
             }
             Command::Listen(replica) => {
                 let mut claim = self.claim(replica, &premise).await?;
                 claim.order_of_its_own("START SLAVE IO_THREAD").await?;
-                tracing::info!(shard = %shard.name, replica = place(replica), "a replica listens again");
+                tracing::info!(shard = %shard.name, replica = place(replica), "restarted replica I/O thread");
             }
             Command::Acknowledge(replica, on) => {
                 self.claim(replica, &premise).await?.acknowledge(*on).await?;
@@ -195,8 +201,8 @@ impl Watch {
             Command::SetDistant(on) => {
                 self.supervisor.set_distant(shard, *on).await?;
                 let text = match on {
-                    true => "only replicas in other zones than the primary's acknowledge",
-                    false => "replicas in the primary's own zone may acknowledge",
+                    true => "only replicas outside the primary's zone acknowledge commits",
+                    false => "replicas in the primary's zone may acknowledge commits",
                 };
                 self.supervisor.note(shard, NoteKind::Done, text).await;
             }
@@ -214,7 +220,7 @@ impl Watch {
                 match self.supervisor.propose(change).await {
                     Ok(applied) => self.promote(shard, applied.epoch, begun).await,
                     Err(error) => {
-                        let text = format!("no failover ({reason}): {error}");
+                        let text = format!("cannot start failover ({reason}): {error}");
                         self.supervisor.note(shard, NoteKind::Refused, &text).await;
                     }
                 }
@@ -233,7 +239,7 @@ impl Watch {
         Ok(())
     }
 
-    /// The last look, for whoever decides on it once more.
+    /// The result of the last probe, if any.
     pub(super) fn last(&self) -> Option<&Look> {
         self.last.as_ref()
     }

@@ -1,20 +1,20 @@
-//! The account by which proxies and controllers log in to the shards: one name, one
-//! random password, kept in a file that only the owner can read.
+//! The account that proxies and controllers use to log in to the shards. Its random password is
+//! stored in a file that only its owner can read.
 
 use crate::LocalError;
 use shardline_admin::secret::random;
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
-/// Bytes of a random password. Written out they are 32 letters, the most that MySQL's replicas log in with.
+/// Random bytes in a password: 32 hex digits, the most that MySQL replicas can log in with.
 const PASSWORD_BYTES: usize = 16;
 
-/// From where the account logs in to servers that only this machine reaches.
+/// Account hosts for servers that listen only on loopback.
 pub const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// From where it logs in to servers that other machines reach. It is one place for all, since a proxy that has died is
-/// locked out by others, under the name that the server knows it by.
+/// Account host for servers reachable from other machines. All proxies share one entry, because the
+/// others lock out a crashed proxy by the account name that the server knows.
 pub const EVERYWHERE: [&str; 1] = ["%"];
 
-/// A login for the shards' servers.
+/// Credentials for the shards' database servers.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Account {
     /// User name.
@@ -30,10 +30,10 @@ impl std::fmt::Debug for Account {
 }
 
 impl Account {
-    /// The name used where nothing else is configured.
+    /// The default user name.
     pub const USER: &'static str = "shardline";
 
-    /// An account with the default name and a new random password.
+    /// Creates an account with the default name and a new random password.
     pub fn generate() -> Result<Self, LocalError> {
         Ok(Self {
             user: Self::USER.to_owned(),
@@ -41,7 +41,7 @@ impl Account {
         })
     }
 
-    /// Reads the password from `path`, or makes one and stores it there (mode 0600).
+    /// Reads the password from `path`, or generates one and stores it there with mode 0600.
     pub fn load_or_create(path: &Path) -> Result<Self, LocalError> {
         match fs::read_to_string(path) {
             Ok(password) => {
@@ -56,11 +56,11 @@ impl Account {
         }
     }
 
-    /// The SQL that creates the account on a server: all rights, from these places only.
+    /// Returns SQL that creates the account with all privileges for each host in `places`.
     pub fn create_sql(&self, places: &[&str]) -> String {
         let Self { user, password } = self;
         let mut sql = String::from("FLUSH PRIVILEGES;\n");
-        // Installers make an account for whoever runs them, which would come first on this machine.
+        // Installers create an account for the OS user, which would match first on localhost.
         sql.push_str(&format!("DROP USER IF EXISTS '{user}'@'localhost';\n"));
         for host in places {
             sql.push_str(&format!("CREATE USER '{user}'@'{host}' IDENTIFIED BY '{password}';\n"));
@@ -70,7 +70,7 @@ impl Account {
     }
 }
 
-/// Writes a file that only its owner can read, whole or not at all.
+/// Atomically writes a file that only its owner can read.
 pub fn write_secret(path: &Path, text: &str) -> Result<(), LocalError> {
     let draft = path.with_extension("new");
     let mut file = fs::OpenOptions::new()

@@ -1,4 +1,4 @@
-//! Certificates of a cluster: one authority, and what it signs for each machine.
+//! Cluster certificates: one certificate authority (CA) and the host certificates that it signs.
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::exit::{Failure, Reason};
 use shardline_base::chain;
 
-/// The name of every cluster's authority.
+/// Common name of every cluster's CA.
 const AUTHORITY: &str = "Shardline authority";
 
-/// What signs the certificates of a cluster, as PEM.
+/// A cluster's certificate authority, in PEM form.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// Its own certificate, which is no secret.
+    /// The CA certificate, which is public.
     pub certificate: String,
-    /// Its key.
+    /// The CA's private key.
     pub key: String,
 }
 
-/// A certificate and its key, as PEM.
+/// A signed certificate and its private key, in PEM form.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Signed {
     /// The certificate.
     pub certificate: String,
-    /// Its key.
+    /// The certificate's private key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new self-signed CA.
     ///
     /// # Errors
-    /// There is no randomness for a key.
+    /// Key generation fails because no randomness is available.
     pub fn generate() -> Result<Self, Failure> {
         let make = || {
             let key = KeyPair::generate()?;
@@ -43,14 +43,14 @@ impl Authority {
         make().map_err(failed)
     }
 
-    /// A certificate for a machine that is reached by these names and addresses, the first of which it is
-    /// called by. It is good for servers and for clients.
+    /// Issues a certificate for these host names and addresses, valid for both server and client
+    /// authentication. The first name becomes the common name.
     ///
     /// # Errors
-    /// The key is none, or a name cannot be in a certificate.
+    /// The CA key is invalid, or a name is not allowed in a certificate.
     pub fn sign(&self, names: &[String]) -> Result<Signed, Failure> {
         let make = || {
-            // An issuer is known by its name and its key, which are all that is taken of these parameters.
+            // Only the issuer's name is taken from these parameters; name and key identify it.
             let issuer = Issuer::new(Self::parameters()?, KeyPair::from_pem(&self.key)?);
             let mut params = CertificateParams::new(names)?;
             let name = names.first().map_or("localhost", String::as_str);
@@ -76,7 +76,7 @@ impl Authority {
 }
 
 fn failed(error: rcgen::Error) -> Failure {
-    Failure::new(Reason::Failed, format!("making a certificate: {}", chain(&error)))
+    Failure::new(Reason::Failed, format!("cannot create a certificate: {}", chain(&error)))
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! Starting processes that end when this one does, however it ends.
+//! Spawns child processes that exit when this process does, however it exits.
 //!
-//! The kernel sends a chosen signal to a process whose parent *thread* ends. So all
-//! children are started by one thread that lives as long as its [`Spawner`], through a
-//! small detour: this program's own `exec-child` verb asks the kernel for the signal
-//! and then becomes the wanted program.
+//! The kernel sends the parent-death signal when the parent *thread* exits, so all children are
+//! spawned by one thread that lives as long as its [`Spawner`]. Each child first runs this binary's
+//! `exec-child` command, which requests the signal and then executes the target binary.
 
 use crate::LocalError;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -16,22 +15,22 @@ use std::{
 };
 use tokio::{process::Child, sync::oneshot};
 
-/// The verb that [`become_child`] serves.
+/// The internal command that [`become_child`] implements.
 pub const EXEC_VERB: &str = "exec-child";
 
-/// A process to start. It gets its own process group, so that Ctrl-C in a terminal
-/// reaches only its parent, which then stops it in order.
+/// A process to spawn. It gets its own process group, so Ctrl-C in a terminal reaches only the
+/// parent, which then shuts it down cleanly.
 #[derive(Debug)]
 pub struct ChildCommand {
-    /// The program.
+    /// Path of the binary.
     pub program: PathBuf,
-    /// Its arguments.
+    /// Command-line arguments.
     pub arguments: Vec<OsString>,
     /// Environment variables to set.
     pub environment: Vec<(OsString, OsString)>,
-    /// Where its standard output goes.
+    /// Destination of standard output.
     pub stdout: Stdio,
-    /// Where its standard error goes.
+    /// Destination of standard error.
     pub stderr: Stdio,
 }
 
@@ -41,7 +40,7 @@ struct Request {
     reply: oneshot::Sender<std::io::Result<Child>>,
 }
 
-/// The thread that starts processes. They are told to end when it ends.
+/// Handle to the thread that spawns processes. They receive SIGTERM when the thread exits.
 #[derive(Clone, Debug)]
 pub struct Spawner {
     helper: PathBuf,
@@ -60,8 +59,7 @@ impl Spawner {
                     tokio::process::Command::from(request.command).spawn()
                 };
                 if let Err(Ok(mut orphan)) = request.reply.send(child) {
-                    // Nobody waits for it any more; it must not stay behind. A child that
-                    // has ended by itself is as good.
+                    // The caller is gone, so kill the orphan. It may already have exited.
                     orphan.start_kill().ok();
                 }
             }
@@ -74,7 +72,7 @@ impl Spawner {
         self.spawn_without(wanted, Vec::new()).await
     }
 
-    /// The same without these environment variables of this process.
+    /// Like [`Self::spawn`], but removes `variables` from the inherited environment.
     pub async fn spawn_without(
         &self,
         wanted: ChildCommand,
@@ -106,15 +104,15 @@ impl Spawner {
     }
 }
 
-/// The `exec-child` verb: asks to be ended with the parent, then becomes `program`.
-/// Returns only when that failed.
+/// Implements `exec-child`: requests SIGTERM on the parent's death, then executes `program`.
+/// Returns only on failure.
 pub fn become_child(parent: i32, program: &Path, arguments: &[OsString]) -> std::io::Error {
     if let Err(error) = set_parent_process_death_signal(Some(Signal::TERM)) {
         return error.into();
     }
-    // The parent may have ended before the kernel was asked.
+    // The parent may have exited before the signal was requested.
     if getppid().map(Pid::as_raw_pid) != Some(parent) {
-        return std::io::Error::other("the parent process has ended");
+        return std::io::Error::other("the parent process has exited");
     }
     Command::new(program).args(arguments).exec()
 }

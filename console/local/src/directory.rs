@@ -1,5 +1,5 @@
-//! The folder of a local cluster: its marker, what it remembers, who runs it, and how it
-//! is removed. Only folders with the marker are ever changed or removed.
+//! The directory of a local cluster: its marker file, persistent state, lock and removal. Only
+//! directories that contain the marker are ever modified or removed.
 
 use crate::ports::SHARD_PORT;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -14,17 +14,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Marks a folder as ours and holds what it remembers.
+/// Marks a directory as a cluster directory and stores its [`FolderState`].
 const MARKER: &str = "shardline.json";
-/// Marks a folder that was empty when `up` took it, until the marker is written.
+/// Marks a directory that was empty when `up` claimed it, until the marker is written.
 const CLAIM: &str = "shardline.claim";
 /// Locked by the process that runs the cluster.
 const LOCK: &str = "lock";
-/// Written by the process that runs the cluster.
+/// Stores the [`RunState`] of the process that runs the cluster.
 const RUN: &str = "run.json";
-/// The token by which commands on this machine call the API.
+/// File name of the API token that local commands use.
 pub const CONSOLE_TOKEN: &str = "console.token";
-/// Everything that a folder may hold, for removal.
+/// The entries that Shardline may create in the directory; `purge` deletes these.
 const ENTRIES: [&str; 15] = [
     CLAIM,
     "template",
@@ -42,96 +42,96 @@ const ENTRIES: [&str; 15] = [
     RUN,
     LOCK,
 ];
-/// Backups: they stay when the rest is removed, and a new cluster may begin beside them.
+/// The backup subdirectory. It survives a purge, and a new cluster may be created beside it.
 pub(super) const BACKUPS: &str = "backups";
-/// Version of the folder's layout.
+/// Format version of the cluster directory.
 pub const FORMAT: u32 = 1;
-/// Longest path of a unix socket, less the name of the socket itself.
+/// Maximum length in bytes of a Unix socket path, excluding the socket's file name.
 const SOCKET_FOLDER_BYTES_MAX: usize = 90;
 
-/// What a folder remembers from run to run.
+/// The state that a cluster directory keeps between runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FolderState {
-    /// Version of the layout.
+    /// Format version of the cluster directory.
     pub format: u32,
     /// The cluster's name.
     pub cluster: String,
-    /// Its shards' servers.
+    /// The shards and their servers.
     pub shards: Vec<LocalShard>,
-    /// Ports of its metadata nodes.
+    /// Ports of the metadata nodes.
     pub meta_ports: Vec<u16>,
-    /// The proxy's port.
+    /// The proxy's port for MySQL clients.
     pub sql_port: u16,
-    /// The port of health checks and metrics.
+    /// Port of the web console, HTTP API, health checks and metrics.
     pub console_port: u16,
-    /// How far the catalog of `cluster.yaml` and the demo have come.
+    /// Progress of the one-time setup steps.
     pub progress: Progress,
-    /// Where unix sockets are, when the folder's own path is too long for them.
+    /// Directory for Unix sockets, if the cluster directory's path is too long for them.
     pub socket_folder: Option<PathBuf>,
 }
 
-/// One shard's server on this machine.
+/// A shard whose servers run on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalShard {
     /// The shard's name.
     pub name: String,
-    /// Its server's port.
+    /// Port of the shard's first server.
     pub port: u16,
-    /// Its server's number, unique in the cluster; 0 for its place among the shards.
+    /// The first server's `server_id`, unique in the cluster; 0 means the shard's 1-based position.
     #[serde(default)]
     pub server_id: u32,
-    /// A new cluster's catalog does not begin with it: it is being added, or removed.
+    /// Whether bootstrapping skips this shard, because it is being added or removed.
     #[serde(default)]
     pub unsown: bool,
-    /// Servers beside it. Which of all is the primary is the catalog's to say.
+    /// The shard's other servers. The catalog determines which server is the primary.
     #[serde(default)]
     pub replicas: Vec<LocalReplica>,
-    /// It has no rows: statements over several shards bring theirs there.
+    /// Whether the shard is a compute node, which stores no rows.
     #[serde(default)]
     pub computes: bool,
 }
 
-/// One more server of a shard on this machine.
+/// An additional server of a local shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalReplica {
-    /// Its name: `s1-r1`.
+    /// Server name, such as `s1-r1`.
     pub name: String,
-    /// Its port.
+    /// TCP port.
     pub port: u16,
-    /// Its number, unique in the cluster.
+    /// The `server_id`, unique in the cluster.
     pub server_id: u32,
-    /// The catalog does not have it yet, or not any more.
+    /// Whether the replica is not yet, or no longer, in the catalog.
     #[serde(default)]
     pub unsown: bool,
 }
 
-/// A server on this machine, whatever its part.
+/// A database server on this machine, whether primary or replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalServer {
-    /// Its name, of which its folder and its socket are made.
+    /// Server name, which also names its directory and socket.
     pub name: String,
-    /// Its port.
+    /// TCP port.
     pub port: u16,
-    /// Its number, unique in the cluster.
+    /// The `server_id`, unique in the cluster.
     pub server_id: u32,
-    /// Whether it is one of several of its shard.
+    /// Whether the server's shard has replicas.
     pub replicated: bool,
 }
 
 impl FolderState {
-    /// All servers.
+    /// Returns the servers of all shards.
     pub fn servers(&self) -> Vec<LocalServer> {
         (1..).zip(&self.shards).flat_map(|(place, shard)| shard.servers(place)).collect()
     }
 
-    /// The names of the shards that are there for rows.
+    /// Returns the names of the shards that store rows, excluding compute nodes.
     pub fn for_rows(&self) -> Vec<String> {
         let with_rows = self.shards.iter().filter(|shard| !shard.computes);
         with_rows.map(|shard| shard.name.clone()).collect()
     }
 
-    /// Gives a server another number: what it wrote under the old one comes back from others, and a server may pass
-    /// over what has its own.
+    /// Gives a server a new `server_id`. A rebuilt server must replicate the events that it once
+    /// wrote itself, and a server may skip events that carry its own id.
     pub fn renumber(&mut self, name: &str) -> Option<LocalServer> {
         let number = self.free_server_id();
         for shard in &mut self.shards {
@@ -144,14 +144,14 @@ impl FolderState {
         self.servers().into_iter().find(|server| server.name == name)
     }
 
-    /// A number that no server has.
+    /// Returns an unused `server_id`.
     pub fn free_server_id(&self) -> u32 {
         self.servers().iter().map(|server| server.server_id).max().unwrap_or(0) + 1
     }
 }
 
 impl LocalShard {
-    /// Its servers; `place` is its own among the shards, from 1.
+    /// Returns the shard's servers. `place` is the shard's 1-based position.
     pub fn servers(&self, place: u32) -> Vec<LocalServer> {
         let replicated = !self.replicas.is_empty();
         let first = LocalServer {
@@ -170,55 +170,55 @@ impl LocalShard {
     }
 }
 
-/// What has been done once and must not be done again.
+/// Tracks the setup steps that must run only once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The first catalog has been written.
+    /// The catalog has been bootstrapped.
     pub seeded: bool,
-    /// Loading the demo has begun.
+    /// Loading the demo has started.
     pub demo_begun: bool,
     /// The demo is loaded.
     pub demo_loaded: bool,
-    /// A moment of another cluster is being brought back, and is not whole yet.
+    /// A restore from an archive has started but not completed.
     #[serde(default)]
     pub bringing_back: bool,
 }
 
-/// The running process, as it describes itself.
+/// The state that the running process publishes about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunState {
-    /// Its process id.
+    /// Process id.
     pub pid: u32,
-    /// True once it takes statements.
+    /// Whether the cluster accepts statements.
     pub ready: bool,
-    /// Where its proxy listens.
+    /// The proxy's port for MySQL clients.
     pub sql_port: u16,
-    /// Where its health checks are.
+    /// Port of the web console, HTTP API, health checks and metrics.
     pub console_port: u16,
-    /// Addresses of its metadata nodes.
+    /// Addresses of the metadata nodes.
     pub meta: Vec<String>,
-    /// Names of its shards.
+    /// Names of the shards, excluding compute nodes.
     pub shards: Vec<String>,
-    /// True with the demo's bank.
+    /// Whether the demo database is loaded.
     pub demo: bool,
-    /// What was started, in one line for people; empty until it is ready.
+    /// One-line startup summary; empty until the cluster is ready.
     pub headline: String,
 }
 
-/// A folder of ours.
+/// A local cluster's directory.
 #[derive(Clone, Debug)]
 pub struct Folder {
     root: PathBuf,
 }
 
-/// Held while a process runs the cluster; the kernel releases it however the process ends.
+/// Held while a process runs the cluster. The kernel releases it however the process exits.
 #[derive(Debug)]
 pub struct FolderLock {
     _file: fs::File,
 }
 
 impl Folder {
-    /// Opens a folder of ours; None when there is none at `root`.
+    /// Opens a cluster directory; `None` if `root` is not one.
     pub fn open(root: &Path) -> Result<Option<Self>, Failure> {
         match root.canonicalize() {
             Ok(root) if root.join(MARKER).is_file() => Ok(Some(Self { root })),
@@ -228,8 +228,8 @@ impl Folder {
         }
     }
 
-    /// Opens a folder of ours or takes an empty or absent one. The marker is written
-    /// with the first state, by [`Folder::save`].
+    /// Opens a cluster directory, or claims an empty or missing one. [`Folder::save`] writes the
+    /// marker with the first state.
     pub fn open_or_take(root: &Path) -> Result<Self, Failure> {
         if let Some(folder) = Self::open(root)? {
             return Ok(folder);
@@ -252,9 +252,13 @@ impl Folder {
         match strange {
             Some(name) => Err(Failure::new(
                 Reason::Precondition,
-                format!("{} was not made by shardline (it holds {name})", root.display()),
+                format!(
+                    "{} is not empty and is not a Shardline cluster directory (it contains \
+                     {name})",
+                    root.display()
+                ),
             )
-            .hint("choose another folder with --dir")),
+            .hint("choose another directory with --dir")),
             None => {
                 fs::write(&claim, "").map_err(|error| file_failure("create", &claim, &error))?;
                 Ok(Self { root })
@@ -262,17 +266,17 @@ impl Folder {
         }
     }
 
-    /// The folder's absolute path.
+    /// Returns the directory's absolute path.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// A path inside the folder.
+    /// Returns the path of an entry in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.root.join(name)
     }
 
-    /// Takes the folder for this process; None when another process runs it.
+    /// Locks the directory for this process; `None` if another process holds the lock.
     pub fn lock(&self) -> Result<Option<FolderLock>, Failure> {
         let path = self.path(LOCK);
         let file = fs::OpenOptions::new()
@@ -288,12 +292,12 @@ impl Folder {
         }
     }
 
-    /// What the folder remembers; None in a new one.
+    /// Reads the persistent state; `None` in a new directory.
     pub fn state(&self) -> Result<Option<FolderState>, Failure> {
         self.read(MARKER)
     }
 
-    /// A new folder's state, without shards or ports.
+    /// Returns the initial state for a new directory, without shards or ports.
     pub fn new_state(&self, cluster: &str) -> FolderState {
         let long = self.root.as_os_str().len() > SOCKET_FOLDER_BYTES_MAX;
         let tag = RandomState::new().hash_one(&self.root);
@@ -309,7 +313,7 @@ impl Folder {
         }
     }
 
-    /// Remembers a state.
+    /// Writes the persistent state.
     pub fn save(&self, state: &FolderState) -> Result<(), Failure> {
         self.write(MARKER, state)?;
         // A claim beside the marker has no effect.
@@ -317,23 +321,23 @@ impl Folder {
         Ok(())
     }
 
-    /// What the running process says of itself. Believe it only while the folder is locked.
+    /// Reads the published run state, which is valid only while the directory is locked.
     pub fn run_state(&self) -> Result<Option<RunState>, Failure> {
         self.read(RUN)
     }
 
-    /// Publishes what this process runs.
+    /// Publishes this process's run state.
     pub fn publish(&self, run: &RunState) -> Result<(), Failure> {
         self.write(RUN, &Marked { format: FORMAT, value: run })
     }
 
     /// Removes what [`Folder::publish`] wrote.
     pub fn unpublish(&self) {
-        // A stale file is harmless: it is believed only while the folder is locked.
+        // A stale file is harmless: it is trusted only while the directory is locked.
         fs::remove_file(self.path(RUN)).ok();
     }
 
-    /// The folder for unix sockets, made if needed, for this user alone.
+    /// Returns the directory for Unix sockets, creating it with mode 0700 if necessary.
     pub fn socket_folder(&self, state: &FolderState) -> Result<PathBuf, Failure> {
         let Some(path) = &state.socket_folder else { return Ok(self.root.clone()) };
         match fs::DirBuilder::new().mode(0o700).create(path) {
@@ -347,22 +351,28 @@ impl Folder {
         if ours {
             return Ok(path.clone());
         }
-        Err(Failure::new(Reason::Precondition, format!("{} is not our folder", path.display())))
+        Err(Failure::new(
+            Reason::Precondition,
+            format!(
+                "cannot use {} for sockets: it is not a directory owned by this user",
+                path.display()
+            ),
+        ))
     }
 
-    /// The data folder of a shard.
+    /// Returns the data directory of the named server.
     pub fn shard_data(&self, name: &str) -> PathBuf {
         self.path("shards").join(name).join("data")
     }
 
-    /// Removes everything that we put there, and the folder itself when nothing else is
-    /// in it. Returns the names of things that are not ours and stay.
+    /// Deletes everything that Shardline created, and the directory itself if it is then empty.
+    /// Returns the names of the remaining entries.
     pub fn purge(self) -> Result<Vec<String>, Failure> {
         if let Some(socket_folder) = self.state()?.and_then(|state| state.socket_folder) {
-            // Only sockets are in it; what cannot be removed is left to the system.
+            // It contains only sockets, so a failure to remove it is harmless.
             fs::remove_dir_all(socket_folder).ok();
         }
-        // The marker goes last: an interrupted removal can be taken up again.
+        // The marker is deleted last, so an interrupted purge can be resumed.
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         let sockets = entries
             .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_socket()))
@@ -403,10 +413,7 @@ impl Folder {
         };
         format::check(path.display(), text.as_bytes(), FORMAT)?;
         serde_json::from_str(&text).map(Some).map_err(|error| {
-            Failure::new(
-                Reason::Precondition,
-                format!("cannot understand {}: {error}", path.display()),
-            )
+            Failure::new(Reason::Precondition, format!("cannot parse {}: {error}", path.display()))
         })
     }
 
@@ -422,7 +429,7 @@ fn file_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
     Failure::new(Reason::Failed, format!("cannot {action} {}: {error}", path.display()))
 }
 
-/// Returns the port at which the search begins when a cluster needs one for another server.
+/// Returns the port from which to search for a new server's port.
 pub fn first_server_port(state: &FolderState) -> u16 {
     state.shards.iter().map(|shard| shard.port).min().unwrap_or(SHARD_PORT)
 }

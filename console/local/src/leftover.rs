@@ -1,4 +1,4 @@
-//! Servers that an earlier run left behind, found by the data folder that they hold.
+//! Finds and stops servers left over from an earlier run, identified by their data directory.
 
 use crate::{LocalError, ports::processes};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -8,13 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a leftover server may take to shut down in order.
+/// How long a leftover server may take to shut down cleanly.
 const TERM_WAIT: Duration = Duration::from_secs(15);
 /// How long the kernel may take to remove a killed process.
 const KILL_WAIT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(20);
 
-/// The processes that were started with `--datadir=<data_dir>`.
+/// Returns the ids of processes started with `--datadir=<data_dir>`.
 pub fn find(data_dir: &Path) -> Vec<u32> {
     let wanted = format!("--datadir={}", data_dir.display());
     processes()
@@ -27,8 +27,8 @@ pub fn find(data_dir: &Path) -> Vec<u32> {
         .collect()
 }
 
-/// Ends every process that holds `data_dir`: in order when it obeys, else at once
-/// (InnoDB recovers). Returns the ids of those that were ended.
+/// Stops every process that uses `data_dir` with SIGTERM, then SIGKILL if necessary (InnoDB runs
+/// crash recovery). Returns their process ids.
 pub async fn end_all(data_dir: &Path) -> Result<Vec<u32>, LocalError> {
     let pids = find(data_dir);
     for pid in &pids {
@@ -39,7 +39,7 @@ pub async fn end_all(data_dir: &Path) -> Result<Vec<u32>, LocalError> {
     Ok(pids)
 }
 
-/// Sends a signal and waits for the process to be gone. True when it is.
+/// Sends a signal and waits up to `wait` for the process to exit. Returns whether it did.
 pub async fn end(pid: u32, signal: Signal, wait: Duration) -> bool {
     let Some(process) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return true };
     if kill_process(process, signal).is_err() {
@@ -55,13 +55,13 @@ pub async fn end(pid: u32, signal: Signal, wait: Duration) -> bool {
     true
 }
 
-/// Whether a process exists and is not merely waiting to be reaped by its parent.
+/// Returns whether a process exists and is not a zombie.
 pub fn is_alive(pid: u32) -> bool {
     let Some(process) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return false };
     if test_kill_process(process) == Err(rustix::io::Errno::SRCH) {
         return false;
     }
-    // The state follows the name, which is in parentheses and may hold anything.
+    // The state follows the name, which is in parentheses and may contain any character.
     fs::read_to_string(format!("/proc/{pid}/stat"))
         .ok()
         .and_then(|stat| stat.rsplit_once(") ").map(|(_, rest)| rest.starts_with('Z')))

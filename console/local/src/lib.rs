@@ -1,8 +1,7 @@
-//! MariaDB and MySQL servers on this machine: finding the programs, making a data
-//! folder, starting servers, watching over them and stopping them.
+//! Manages MariaDB and MySQL servers on this machine: finds the binaries, creates data directories,
+//! and starts, supervises and stops the servers.
 //!
-//! Nothing here knows of shards' contents; it is also what the test harness starts
-//! its servers with.
+//! This code is independent of what the shards contain. The test harness also uses it.
 
 pub mod account;
 pub mod program;
@@ -33,89 +32,89 @@ use shardline_admin::{
 use shardline_base::chain;
 use std::path::PathBuf;
 
-/// Why a local server could not be made, started or stopped.
+/// Why a local server could not be created, started or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum LocalError {
     /// No password could be generated.
     #[error("cannot generate a password")]
     Password(#[source] OperationError),
-    /// No server program was found.
-    #[error("no mariadbd or mysqld found (looked in {searched})")]
+    /// No server binary was found.
+    #[error("no mariadbd or mysqld found (searched {searched})")]
     NoServer {
-        /// Where.
+        /// The paths that were searched, separated by colons.
         searched: String,
     },
-    /// The server program is there, but nothing that makes a data folder for it.
-    #[error("{server} has no mariadb-install-db beside it (looked in {searched})")]
+    /// The server binary was found, but not the script that initializes a data directory.
+    #[error("no mariadb-install-db found for {server} (searched {searched})")]
     NoInstaller {
-        /// The server program.
+        /// Path of the server binary.
         server: PathBuf,
-        /// Where.
+        /// The paths that were searched, separated by colons.
         searched: String,
     },
-    /// A program could not be run.
+    /// A binary could not be run.
     #[error("cannot run {program}")]
     Run {
-        /// Which.
+        /// Path of the binary.
         program: PathBuf,
-        /// What the kernel said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A file or folder could not be read or written.
+    /// An operation on a file or directory failed.
     #[error("cannot {action} {path}")]
     File {
-        /// What was tried.
+        /// The operation, as a verb: `read`, `create` and so on.
         action: &'static str,
-        /// On what.
+        /// Path of the file or directory.
         path: PathBuf,
-        /// What the kernel said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The program that makes a data folder failed.
-    #[error("making the data folder {path} failed: {output}")]
+    /// Initializing a data directory failed.
+    #[error("cannot initialize the data directory {path}: {output}")]
     Initialize {
-        /// The folder.
+        /// Path of the data directory.
         path: PathBuf,
-        /// The last lines it printed.
+        /// The installer's error lines, or else its last lines.
         output: String,
     },
-    /// A server ended while it was starting.
-    #[error("server {name} ended while starting ({status}): {log}")]
+    /// A server exited during startup.
+    #[error("server {name} exited during startup ({status}): {log}")]
     EndedAtStart {
-        /// Its name.
+        /// Server name.
         name: String,
-        /// Its exit status.
+        /// Exit status.
         status: String,
-        /// The errors in its log.
+        /// The last errors in the server's log.
         log: String,
     },
     /// A server did not become ready in time.
-    #[error("server {name} did not answer within {seconds} s: {last_error}")]
+    #[error("server {name} did not become ready within {seconds} s: {last_error}")]
     NotReady {
-        /// Its name.
+        /// Server name.
         name: String,
-        /// How long we waited.
+        /// The timeout, in seconds.
         seconds: u64,
-        /// Why the last try failed.
+        /// Error of the last connection attempt.
         last_error: String,
     },
-    /// A process of an earlier run would not end.
-    #[error("process {pid}, which an earlier run left on {path}, does not end")]
+    /// A process left over from an earlier run could not be stopped.
+    #[error("cannot stop process {pid}, left over from an earlier run on {path}")]
     Leftover {
-        /// Its process id.
+        /// Process id.
         pid: u32,
-        /// The data folder that it holds.
+        /// The data directory that the process uses.
         path: PathBuf,
     },
-    /// The thread that starts processes is gone.
-    #[error("the thread that starts processes has ended")]
+    /// The thread that spawns processes has exited.
+    #[error("the thread that spawns processes has exited")]
     SpawnerGone,
 }
 
 impl LocalError {
-    /// A function that wraps an I/O error on `path`, for `map_err`.
+    /// Returns a function that wraps an I/O error on `path`, for `map_err`.
     pub fn file(
         action: &'static str,
         path: impl Into<PathBuf>,
@@ -131,8 +130,8 @@ impl From<LocalError> for Failure {
         match error {
             LocalError::NoServer { .. } | LocalError::NoInstaller { .. } => {
                 Self::new(Reason::Unavailable, message).hint(
-                    "install it: apt-get install mariadb-server-core mariadb-client \
-                     (mariadb-server-core starts no service); or name it with --mariadbd",
+                    "install it with apt-get install mariadb-server-core mariadb-client \
+                     (mariadb-server-core starts no service), or pass its path with --mariadbd",
                 )
             }
             _ => Self::new(Reason::Failed, message),

@@ -1,4 +1,4 @@
-//! Loopback ports: which one to use, and who holds one that is taken.
+//! Chooses free loopback ports and identifies the process that is using a port.
 
 use shardline_admin::exit::{Failure, Reason};
 use shardline_base::chain;
@@ -11,20 +11,20 @@ use std::{
     path::Path,
 };
 
-/// How many ports after the wanted one are tried when it is taken and not pinned.
+/// Number of following ports to try when an unpinned port is in use.
 const PORTS_TRIED_MAX: u16 = 100;
 
-/// A port that someone would like to have.
+/// A request for a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WantedPort {
-    /// The first choice.
+    /// The preferred port.
     pub port: u16,
-    /// True when the user named it: then no other will do.
+    /// Whether only this port is acceptable, as when the user specified it.
     pub pinned: bool,
 }
 
 impl WantedPort {
-    /// The user's choice, or a default that gives way when it is taken.
+    /// Requests the user's port as pinned, or else `default` as a preference.
     pub fn new(chosen: Option<u16>, default: u16) -> Self {
         Self { port: chosen.unwrap_or(default), pinned: chosen.is_some() }
     }
@@ -33,9 +33,9 @@ impl WantedPort {
 /// The process that listens on a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Its process id.
+    /// Process id.
     pub pid: u32,
-    /// Its name, as the kernel knows it.
+    /// Process name, from `/proc/PID/comm`.
     pub name: String,
 }
 
@@ -45,15 +45,15 @@ impl fmt::Display for Holder {
     }
 }
 
-/// Why no port could be had.
+/// Why no port could be reserved.
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
-    /// The pinned port is taken.
-    #[error("port {port} is taken by {}", holder_text(.holder.as_ref()))]
+    /// The pinned port is in use.
+    #[error("port {port} is in use by {}", holder_text(.holder.as_ref()))]
     Taken {
         /// The port.
         port: u16,
-        /// Who has it, when the kernel lets us see.
+        /// The listening process, if this user may see it.
         holder: Option<Holder>,
     },
     /// The pinned port cannot be bound for another reason.
@@ -61,40 +61,40 @@ pub enum PortError {
     Bind {
         /// The port.
         port: u16,
-        /// What the kernel said.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// Every port that was tried is taken.
-    #[error("no free port in {first}..{last}; the first is taken by {}", holder_text(.holder.as_ref()))]
+    /// Every port that was tried is in use.
+    #[error("no free port in {first}..{last}; the first is in use by {}", holder_text(.holder.as_ref()))]
     NoneFree {
         /// First port tried.
         first: u16,
         /// Last port tried.
         last: u16,
-        /// Who has the first.
+        /// The process listening on the first port, if this user may see it.
         holder: Option<Holder>,
     },
 }
 
 fn holder_text(holder: Option<&Holder>) -> String {
-    holder.map_or_else(|| "a process of another user".to_owned(), Holder::to_string)
+    holder.map_or_else(|| "another user's process".to_owned(), Holder::to_string)
 }
 
-/// The ports of a cluster, held from when they are chosen until it ends: no other cluster of
-/// this user chooses one of them, not even while the server behind it is restarted.
+/// The ports reserved by a cluster until it stops. No other cluster of the same user picks one of
+/// them, even while its server is restarting.
 #[derive(Debug, Default)]
 pub struct HeldPorts {
-    /// With the locks that say so to other processes; without one, a clash is found when the port is bound.
+    /// Each port's lock file. Without a lock, a conflict is detected only when the port is bound.
     held: BTreeMap<u16, Option<File>>,
 }
 
 impl HeldPorts {
-    /// Chooses a loopback port that is free, and holds it. A pinned one is taken even if another
-    /// cluster holds it, as long as nobody listens there.
+    /// Chooses and reserves a free loopback port. A pinned port is chosen even if another cluster
+    /// has reserved it, provided nothing listens on it.
     ///
     /// # Errors
-    /// Somebody listens on a pinned port, or on all that were tried.
+    /// The pinned port, or every port that was tried, is in use.
     pub fn choose(&mut self, wanted: WantedPort) -> Result<u16, PortError> {
         let last = wanted.port.saturating_add(PORTS_TRIED_MAX);
         for port in wanted.port..=last {
@@ -117,12 +117,12 @@ impl HeldPorts {
         Err(PortError::NoneFree { first: wanted.port, last, holder: holder(wanted.port) })
     }
 
-    /// Gives a port back.
+    /// Releases a reserved port.
     pub fn release(&mut self, port: u16) {
         self.held.remove(&port);
     }
 
-    /// The lock of a port; nothing when this cluster or, unless it is pinned, another one holds it.
+    /// Locks a port. `None` if this cluster has reserved it, or another has and it is not pinned.
     fn lock(&self, port: u16, pinned: bool) -> Option<Option<File>> {
         if self.held.contains_key(&port) {
             return None;
@@ -142,7 +142,7 @@ impl HeldPorts {
     }
 }
 
-/// Who listens on a TCP port of this machine, as far as `/proc` shows it to this user.
+/// Returns the process listening on a local TCP port, if `/proc` shows it to this user.
 pub fn holder(port: u16) -> Option<Holder> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -175,7 +175,7 @@ fn listening_inodes(table: &str, port: u16) -> Vec<String> {
         .collect()
 }
 
-/// Folders of all processes in `/proc`, with their ids.
+/// Lists each process's `/proc` directory and id.
 pub fn processes() -> impl Iterator<Item = (std::path::PathBuf, u32)> {
     fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! Finding the server program and the one that makes data folders.
+//! Locates the database server binary and the installer that initializes its data directories.
 
 use crate::LocalError;
 use std::{
@@ -7,11 +7,11 @@ use std::{
     process::Command,
 };
 
-/// Server programs, best first.
+/// Names of server binaries, in order of preference.
 const SERVERS: [&str; 2] = ["mariadbd", "mysqld"];
-/// Programs that make a MariaDB data folder, best first.
+/// Names of the scripts that initialize a MariaDB data directory, in order of preference.
 const INSTALLERS: [&str; 2] = ["mariadb-install-db", "mysql_install_db"];
-/// Where packages and builds put them, besides PATH.
+/// Standard installation directories, searched after PATH.
 const USUAL_FOLDERS: [&str; 8] = [
     "/usr/sbin",
     "/usr/bin",
@@ -23,28 +23,28 @@ const USUAL_FOLDERS: [&str; 8] = [
     "/usr/libexec",
 ];
 
-/// How a data folder is made.
+/// How a data directory is initialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Installer {
-    /// By MariaDB's script.
+    /// With MariaDB's install script.
     Script(PathBuf),
-    /// By MySQL's server itself: `mysqld --initialize-insecure`.
+    /// With the MySQL server itself: `mysqld --initialize`.
     ServerItself,
 }
 
-/// The programs of one MariaDB or MySQL installation.
+/// The binaries of one MariaDB or MySQL installation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Programs {
-    /// The server.
+    /// Path of the server binary.
     pub server: PathBuf,
-    /// What makes its data folder.
+    /// How to initialize a data directory.
     pub installer: Installer,
-    /// Its version as it prints it: `10.11.19-MariaDB-...`, `8.4.3`.
+    /// The version that the server prints: `10.11.19-MariaDB-...` or `8.4.3`.
     pub version: String,
 }
 
 impl Programs {
-    /// Finds the programs: `server` when given, otherwise the first in `folders`.
+    /// Finds the binaries: `server` if given, otherwise the first match in `folders`.
     pub fn find(server: Option<&Path>, folders: &[PathBuf]) -> Result<Self, LocalError> {
         let searched =
             || folders.iter().map(|p| p.display().to_string()).collect::<Vec<_>>().join(":");
@@ -72,7 +72,7 @@ impl Programs {
         Ok(Self { server, installer, version })
     }
 
-    /// The folders that are searched by default: PATH, then the usual ones.
+    /// Returns the default search directories: PATH, then the standard installation directories.
     pub fn default_folders() -> Vec<PathBuf> {
         let path = env::var_os("PATH").unwrap_or_default();
         let mut folders: Vec<PathBuf> = Vec::new();
@@ -89,19 +89,19 @@ impl Programs {
         self.version.contains("MariaDB")
     }
 
-    /// The version's numbers alone: `10.11.19`.
+    /// Returns the numeric part of the version: `10.11.19`.
     pub fn short_version(&self) -> &str {
         self.version.split('-').next().unwrap_or(&self.version)
     }
 
-    /// What a proxy in front of such servers greets with: drivers look at the family and level.
+    /// Returns the version for a proxy's handshake. Drivers inspect its flavor and version number.
     pub fn greeting(&self) -> String {
         let (level, ours) = (self.short_version(), env!("CARGO_PKG_VERSION"));
         let family = if self.is_mariadb() { "-MariaDB" } else { "" };
         format!("{level}{family}-shardline-{ours}")
     }
 
-    /// The installation's root when it is not the system's: servers outside `/usr` must be told.
+    /// Returns the `--basedir` that a server outside `/usr` needs; `None` for a system install.
     pub fn base_folder(&self) -> Option<&Path> {
         let root = self.server.parent()?.parent()?;
         (root != Path::new("/usr") && root != Path::new("/")).then_some(root)
@@ -131,7 +131,7 @@ fn version_of(server: &Path) -> Result<String, LocalError> {
     Ok(parse_version(&String::from_utf8_lossy(&output.stdout)))
 }
 
-/// The word after `Ver` in `mariadbd  Ver 10.11.19-MariaDB-... for debian-linux-gnu on x86_64`.
+/// Returns the word after `Ver` in `mariadbd  Ver 10.11.19-MariaDB-... for debian-linux-gnu`.
 fn parse_version(line: &str) -> String {
     let mut words = line.split_whitespace();
     words.find(|word| *word == "Ver");

@@ -1,5 +1,4 @@
-//! More servers of shards of this machine: one is added, taken away, or made anew, while the
-//! others run.
+//! Adds, removes and rebuilds the replicas of local shards while the other servers keep running.
 
 use crate::{
     directory::{FolderState, LocalReplica, LocalServer, first_server_port},
@@ -8,27 +7,27 @@ use crate::{
 use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
 
-/// The most replicas of a shard on this machine.
+/// Maximum number of local replicas per shard.
 const LOCAL_REPLICAS_MAX: usize = 4;
-/// How often a server that is made anew is begun with, where it ends while it starts.
+/// Maximum number of attempts to rebuild a server that fails during startup.
 const REBUILDS_MAX: u32 = 5;
 
 impl LocalShards {
-    /// Whether this process runs the server at an address.
+    /// Returns whether this process runs the server at `address`.
     pub fn runs(&self, address: &ServerAddress) -> bool {
         self.state().is_ok_and(|state| named(&state, address).is_some())
     }
 
-    /// Whether this process runs the first server of a shard.
+    /// Returns whether this process runs the first server of a shard.
     pub fn runs_shard(&self, shard: &str) -> bool {
         let is_it = |state: FolderState| state.shards.iter().any(|one| one.name == shard);
         self.state().is_ok_and(is_it)
     }
 
-    /// Stops a server, throws away what it has, and starts it as it was when it was new.
+    /// Stops a server, deletes its data and restarts it from the template.
     ///
     /// # Errors
-    /// Its folder cannot be made, or it does not start.
+    /// Its data directory cannot be created, or it fails to start.
     pub async fn rebuild(&self, address: &ServerAddress) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
@@ -42,9 +41,9 @@ impl LocalShards {
         loop {
             self.remove_files(&server.name)?;
             match self.start(&mut servers, &server).await {
-                // Nobody else would start it again.
+                // Nothing else would restart this server, so retry here.
                 Err(error) if tries < REBUILDS_MAX => {
-                    tracing::warn!(server = %server.name, error = error.message, "made anew once more");
+                    tracing::warn!(server = %server.name, error = error.message, "the rebuilt server failed to start; retrying");
                     tries += 1;
                 }
                 done => return done,
@@ -52,11 +51,10 @@ impl LocalShards {
         }
     }
 
-    /// Starts one more server of a shard. From now on all servers of the shard begin as those of a
-    /// group do.
+    /// Starts another server for a shard, as a member of a replica group.
     ///
     /// # Errors
-    /// The shard is not run here, there is no free port, or the server does not start.
+    /// The shard is not local, no port is free, or the server fails to start.
     pub async fn add_replica(&self, shard: &str) -> Result<ServerAddress, OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
@@ -67,7 +65,7 @@ impl LocalShards {
         })?;
         let replicas = &state.shards[at].replicas;
         if replicas.len() >= LOCAL_REPLICAS_MAX {
-            let message = format!("a shard has {LOCAL_REPLICAS_MAX} replicas on a machine at most");
+            let message = format!("a local shard can have at most {LOCAL_REPLICAS_MAX} replicas");
             return Err(OperationError::precondition("limit", message));
         }
         let name = (1..)
@@ -89,10 +87,10 @@ impl LocalShards {
         Ok(Self::address(&servers, &name, port))
     }
 
-    /// The catalog has the replica at an address, or not any more.
+    /// Records whether the replica at `address` is in the catalog.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The cluster directory cannot be written.
     pub async fn set_replica_sown(
         &self,
         address: &ServerAddress,
@@ -114,11 +112,11 @@ impl LocalShards {
         self.folder.save(&state).map_err(failed)
     }
 
-    /// Stops a replica that the catalog does not have any more, and removes what it leaves. A shard's
-    /// first server stays in the folder's list for as long as the shard does: it is refused.
+    /// Stops a replica that has left the catalog and deletes its files. Do not pass a shard's first
+    /// server, which stays in the directory's state for as long as the shard exists.
     ///
     /// # Errors
-    /// It is the first server, or the folder cannot be written.
+    /// The cluster directory cannot be written.
     pub async fn remove_replica(&self, address: &ServerAddress) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
@@ -136,7 +134,7 @@ impl LocalShards {
         self.remove_files(&server.name)
     }
 
-    /// Whether a server is the one that its shard is named for.
+    /// Returns whether a server is its shard's first server, which shares the shard's name.
     pub fn is_first(&self, address: &ServerAddress) -> bool {
         let Ok(state) = self.state() else { return false };
         named(&state, address)
@@ -160,7 +158,7 @@ impl LocalShards {
     }
 }
 
-/// The server at an address, known by its socket.
+/// Finds the local server at `address` by its socket name and port.
 fn named(state: &FolderState, address: &ServerAddress) -> Option<LocalServer> {
     let socket = std::path::Path::new(address.socket.as_deref()?);
     let name = socket.file_stem()?.to_string_lossy().into_owned();

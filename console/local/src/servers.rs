@@ -1,5 +1,5 @@
-//! The shards' servers of a local cluster: made from one template, started together, each
-//! watched over until the end. More can be started, and single ones stopped, while the others run.
+//! The database servers of a local cluster: copied from one template, started together and
+//! supervised until shutdown. Servers can be added or stopped while the others keep running.
 
 use crate::{
     Account, Programs, ServerSettings, ServerState, Spawner, Supervisor, Template,
@@ -24,15 +24,15 @@ use std::{
 };
 use tokio::sync::{Mutex, watch};
 
-/// Longer than a supervisor takes to stop or kill its server.
+/// Shutdown timeout; longer than a supervisor takes to stop or kill its server.
 const STOP_LIMIT: Duration = Duration::from_secs(25);
-/// The most shards that one machine runs.
+/// Maximum number of local shards.
 const LOCAL_SHARDS_MAX: usize = 64;
 
-/// The running servers.
+/// The running database servers of a local cluster.
 pub struct Servers {
     tasks: Tasks,
-    /// What the servers are started with.
+    /// The binaries that the servers are started from.
     programs: Programs,
     account: Account,
     tuning: ServerTuning,
@@ -41,26 +41,24 @@ pub struct Servers {
     running: BTreeMap<String, Running>,
 }
 
-/// One of them.
 struct Running {
     state: watch::Receiver<ServerState>,
     replicated: watch::Sender<bool>,
     stop: Shutdown,
 }
 
-/// Ends servers that an earlier run left on the folder's data, so that their ports and
-/// files are free.
+/// Stops servers left over from an earlier run in this directory, to free their ports and files.
 pub async fn end_leftovers(folder: &Folder, state: &FolderState) -> Result<(), Failure> {
     for server in state.servers() {
         for pid in leftover::end_all(&folder.shard_data(&server.name)).await? {
-            tracing::warn!(server = %server.name, pid, "ended a server left by an earlier run");
+            tracing::warn!(server = %server.name, pid, "stopped a server left over from an earlier run");
         }
     }
     Ok(())
 }
 
 impl Servers {
-    /// Makes data folders that are missing and starts all servers.
+    /// Creates any missing data directories and starts all servers.
     pub async fn start(
         folder: &Folder,
         state: &FolderState,
@@ -69,8 +67,9 @@ impl Servers {
         tuning: &ServerTuning,
     ) -> Result<Self, Failure> {
         prepare_folders(folder, &state.servers(), programs, account).await?;
-        let helper = std::env::current_exe()
-            .map_err(|error| Failure::new(Reason::Failed, format!("who am I: {error}")))?;
+        let helper = std::env::current_exe().map_err(|error| {
+            Failure::new(Reason::Failed, format!("cannot locate the shardline binary: {error}"))
+        })?;
         let spawner =
             Spawner::start(helper).map_err(|error| Failure::new(Reason::Failed, error))?;
         let mut servers = Self {
@@ -88,7 +87,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Starts one server; its data folder is there.
+    /// Starts one server, whose data directory must exist.
     pub(super) fn start_one(&mut self, folder: &Folder, server: &LocalServer) {
         let (replicated, is_replicated) = watch::channel(server.replicated);
         let supervisor = Supervisor {
@@ -123,7 +122,7 @@ impl Servers {
         self.sockets.join(format!("{name}.sock"))
     }
 
-    /// Waits until every server answers, or one has failed to start.
+    /// Waits until every server is ready or one has failed to start.
     pub async fn ready(&mut self) -> Result<(), Failure> {
         for (name, running) in &mut self.running {
             answering(name, running).await?;
@@ -131,7 +130,7 @@ impl Servers {
         Ok(())
     }
 
-    /// The same for one of them.
+    /// Waits until the named server is ready or has failed to start.
     pub(super) async fn one_ready(&mut self, name: &str) -> Result<(), Failure> {
         match self.running.get_mut(name) {
             Some(running) => answering(name, running).await,
@@ -139,19 +138,19 @@ impl Servers {
         }
     }
 
-    /// Whether a server begins as one of a group the next time it is started.
+    /// Sets whether a server joins a replica group at its next start.
     pub(super) fn set_replicated(&self, name: &str, replicated: bool) {
         if let Some(running) = self.running.get(name) {
             running.replicated.send_replace(replicated);
         }
     }
 
-    /// The programs, and the account that all servers have.
+    /// Returns the binaries and the account that all servers share.
     pub(super) fn made_with(&self) -> (Programs, Account) {
         (self.programs.clone(), self.account.clone())
     }
 
-    /// Stops all servers in order and waits.
+    /// Shuts all servers down cleanly and waits for them.
     pub async fn stop(&self) {
         self.tasks.stop_within(STOP_LIMIT).await;
     }
@@ -162,12 +161,12 @@ impl Servers {
         running.stop.trigger();
         let stopped = running.state.wait_for(|state| *state == ServerState::Stopped);
         if tokio::time::timeout(STOP_LIMIT, stopped).await.is_err() {
-            tracing::error!(server = name, "a server does not stop");
+            tracing::error!(server = name, "server did not stop in time");
         }
     }
 }
 
-/// Waits until a server answers, or has failed to start.
+/// Waits until a server is ready or has failed to start.
 async fn answering(name: &str, running: &mut Running) -> Result<(), Failure> {
     let decided = running.state.wait_for(|state| *state != ServerState::Starting).await;
     match decided.map(|state| state.clone()) {
@@ -177,49 +176,49 @@ async fn answering(name: &str, running: &mut Running) -> Result<(), Failure> {
     }
 }
 
-/// The servers together with the folder that remembers them: shards that come and go.
+/// Adds and removes local shards, keeping the running servers and the directory's state in sync.
 pub struct LocalShards {
     pub(crate) folder: Folder,
     pub(crate) servers: Mutex<Servers>,
     held: parking_lot::Mutex<HeldPorts>,
-    /// The server program.
+    /// Path of the server binary.
     pub program: PathBuf,
 }
 
 impl LocalShards {
-    /// The running servers of a folder, and the ports of the whole cluster.
+    /// Wraps a directory's running servers and the cluster's reserved ports.
     pub fn new(folder: Folder, servers: Servers, held: HeldPorts) -> Self {
         let program = servers.programs.server.clone();
         Self { folder, servers: Mutex::new(servers), held: held.into(), program }
     }
 
-    /// Where backups go when nobody names a place: what removes a cluster leaves them.
+    /// Returns the default backup directory, which survives `down --purge`.
     pub fn backups(&self) -> PathBuf {
         self.folder.path(BACKUPS)
     }
 
-    /// Waits until every server answers, or one has failed to start.
+    /// Waits until every server is ready.
     ///
     /// # Errors
-    /// Which one, and why.
+    /// A server failed to start. The error names it and gives the cause.
     pub async fn ready(&self) -> Result<(), Failure> {
         self.servers.lock().await.ready().await
     }
 
-    /// Stops all servers in order and waits.
+    /// Shuts all servers down cleanly and waits for them.
     pub async fn stop(&self) {
         self.servers.lock().await.stop().await;
     }
 
-    /// Starts the server of a new shard, unless it runs; the folder remembers it from before.
+    /// Records a new shard in the directory, then starts its server unless it is already running.
     ///
     /// # Errors
-    /// The name is no good, there is no free port, or the server does not start.
+    /// The name is invalid, no port is free, or the server fails to start.
     pub async fn add(&self, name: &str) -> Result<ServerAddress, OperationError> {
         let good = |one: char| one.is_ascii_alphanumeric() || one == '-' || one == '_';
         if name.is_empty() || name.len() > 32 || !name.chars().all(good) {
             return Err(OperationError::usage(
-                "the name of a local shard has 1 to 32 letters, digits, - or _",
+                "a local shard name must be 1 to 32 letters, digits, hyphens or underscores",
             ));
         }
         let mut servers = self.servers.lock().await;
@@ -234,7 +233,7 @@ impl LocalShards {
             None => Self::new_shard(&mut state, name)?,
         };
         if state.shards[at].unsown {
-            // Nobody knows its port yet, so any will do.
+            // The port is not in the catalog yet, so any free port will do.
             state.shards[at].port = self.free_port(state.shards[at].port)?;
             self.folder.save(&state).map_err(failed)?;
         }
@@ -253,10 +252,10 @@ impl LocalShards {
         Ok(Self::address(&servers, &shard.name, shard.port))
     }
 
-    /// Notes a shard that is not there yet; its place.
+    /// Adds a shard to the state and returns its index.
     fn new_shard(state: &mut FolderState, name: &str) -> Result<usize, OperationError> {
         if state.shards.len() >= LOCAL_SHARDS_MAX {
-            let message = format!("this machine runs {LOCAL_SHARDS_MAX} shards at most");
+            let message = format!("a local cluster can have at most {LOCAL_SHARDS_MAX} shards");
             return Err(OperationError::precondition("limit", message));
         }
         let server_id = state.free_server_id();
@@ -267,10 +266,10 @@ impl LocalShards {
         Ok(state.shards.len() - 1)
     }
 
-    /// The shard serves, or `computes`: the cluster has it from now on.
+    /// Records that a shard has joined the cluster, as a compute node if `computes`.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The cluster directory cannot be written.
     pub async fn joined(&self, name: &str, computes: bool) -> Result<(), OperationError> {
         self.note(name, |shard| (shard.unsown, shard.computes) = (false, computes)).await?;
         if computes {
@@ -284,10 +283,10 @@ impl LocalShards {
         Ok(())
     }
 
-    /// Whether the next start is to see that the catalog has the shard.
+    /// Sets whether the next start adds the shard to the catalog if it is missing.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The cluster directory cannot be written.
     pub async fn set_sown(&self, name: &str, sown: bool) -> Result<(), OperationError> {
         self.note(name, |shard| shard.unsown = !sown).await
     }
@@ -299,10 +298,10 @@ impl LocalShards {
         self.folder.save(&state).map_err(failed)
     }
 
-    /// Stops the server of a shard that is gone and removes what it leaves; nothing when it is not here.
+    /// Stops a removed shard's servers and deletes their files. Does nothing if it is not local.
     ///
     /// # Errors
-    /// The folder cannot be written.
+    /// The cluster directory cannot be written.
     pub async fn remove(&self, name: &str) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
@@ -329,14 +328,15 @@ impl LocalShards {
         match fs::remove_dir_all(&left) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 let place = left.display();
-                let message = format!("{name} is stopped, and {place} is not removed: {error}");
+                let message =
+                    format!("server {name} was stopped, but {place} could not be removed: {error}");
                 Err(OperationError::failed("folder", message))
             }
             _ => Ok(()),
         }
     }
 
-    /// A port for one more server.
+    /// Reserves a free port for a new server, searching from `first`.
     pub(super) fn free_port(&self, first: u16) -> Result<u16, OperationError> {
         let chosen = self.held().choose(WantedPort { port: first, pinned: false });
         chosen.map_err(|error| OperationError::failed("port", error.to_string()))
@@ -348,7 +348,9 @@ impl LocalShards {
 
     pub(crate) fn state(&self) -> Result<FolderState, OperationError> {
         let state = self.folder.state().map_err(failed)?;
-        state.ok_or_else(|| OperationError::failed("folder", "the cluster's folder is gone"))
+        state.ok_or_else(|| {
+            OperationError::failed("folder", "the cluster directory no longer exists")
+        })
     }
 
     pub(crate) fn address(servers: &Servers, name: &str, port: u16) -> ServerAddress {
@@ -395,7 +397,12 @@ pub(super) async fn prepare_folders(
             for copy in copies {
                 match copy.join() {
                     Ok(copied) => copied?,
-                    Err(_) => return Err(Failure::new(Reason::Failed, "copying panicked")),
+                    Err(_) => {
+                        return Err(Failure::new(
+                            Reason::Failed,
+                            "a thread panicked while copying the template data directory",
+                        ));
+                    }
                 }
             }
             Ok(())

@@ -1,36 +1,36 @@
-//! The command line of one server. It is the whole configuration: no option file is read.
+//! Builds a database server's command line, its entire configuration: no option file is read.
 
 use crate::Programs;
 use serde::{Deserialize, Serialize};
 use std::{ffi::OsString, net::SocketAddr, path::PathBuf};
 
-/// Everything that one server is started with.
+/// The startup settings of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerSettings {
-    /// Its data folder.
+    /// Data directory.
     pub data_dir: PathBuf,
-    /// Its unix socket; at most 107 bytes long.
+    /// Unix socket path; at most 107 bytes.
     pub socket: PathBuf,
-    /// Where it listens.
+    /// TCP listen address.
     pub listen: SocketAddr,
-    /// Where it writes its error log.
+    /// Path of the error log.
     pub error_log: PathBuf,
-    /// Unique among the servers of a cluster.
+    /// The `server_id`, unique in the cluster.
     pub server_id: u32,
-    /// Whether it is one of several servers of a shard, any of which may be the primary.
+    /// Whether the server is in a replica group, any member of which may be the primary.
     pub replicated: bool,
-    /// Its limits and caches.
+    /// User-adjustable settings.
     pub tuning: ServerTuning,
 }
 
-/// The settings that a cluster's owner may want to change.
+/// The server settings that a user may change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerTuning {
-    /// InnoDB's cache, in MiB.
+    /// InnoDB buffer pool size in MiB.
     pub buffer_pool_mib: u32,
-    /// Connections that a server takes.
+    /// Value of `max_connections`.
     pub connections_max: u32,
-    /// More options, as the server spells them; they win over ours.
+    /// Additional server options, which override Shardline's.
     pub options: Vec<String>,
 }
 
@@ -40,18 +40,18 @@ impl Default for ServerTuning {
     }
 }
 
-/// The size of the redo log that the template is made with and servers run with.
+/// Redo log size in MiB, both for initializing the template and for running servers.
 pub const REDO_LOG_MIB: u32 = 48;
 
 impl ServerSettings {
-    /// Where it keeps temporary files: its own, since a starting server removes all
-    /// temporary tables that it finds.
+    /// Returns the server's own `tmpdir`. It cannot be shared, because a starting server deletes
+    /// all temporary tables that it finds there.
     pub fn temporary_dir(&self) -> PathBuf {
         self.data_dir.with_file_name("tmp")
     }
 
-    /// The server's arguments. Commits and the binlog are durable before they are
-    /// acknowledged, and the binlog has what change streams need.
+    /// Returns the server's arguments. Commits and the binlog are flushed to disk before they are
+    /// acknowledged, and the binlog contains what change streams need.
     pub fn arguments(&self, programs: &Programs) -> Vec<OsString> {
         let mut arguments: Vec<OsString> = vec!["--no-defaults".into()];
         let mut path = |name: &str, value: &std::path::Path| {
@@ -107,13 +107,13 @@ impl ServerSettings {
     }
 }
 
-/// What a server needs that replicates, or is replicated: it logs what it applies, so that any of
-/// a group can be the primary. A replica that hears nothing for a second, not even one of four
-/// heartbeats, takes the primary for gone. One that was copied may have an account already whose statement comes later:
-/// it passes over that (1396).
+/// MariaDB replication options. Every server logs what it applies, so any member of a group can
+/// become the primary. A replica considers the primary gone after 1 s (4 heartbeats) of silence. A
+/// cloned replica may already have an account that a later event creates, so it skips error 1396.
 ///
-/// `rpl_semi_sync_slave_enabled` is set when a replica is started, never here: as a startup option it
-/// makes crash recovery truncate acknowledged commits before MariaDB 10.6.19, 10.11.9 and 11.4.3.
+/// `rpl_semi_sync_slave_enabled` is set when a replica is started, never here: as a startup option
+/// it makes crash recovery truncate acknowledged commits before MariaDB 10.6.19, 10.11.9 and
+/// 11.4.3.
 const REPLICATION: [&str; 6] = [
     "--log-slave-updates=ON",
     "--gtid-strict-mode=ON",
@@ -123,9 +123,9 @@ const REPLICATION: [&str; 6] = [
     "--relay-log=relay",
 ];
 
-/// A server of a replica group, whatever its part was, begins as one that nobody writes on:
-/// read-only, replicating from nobody, and with commits that wait for a replica's
-/// acknowledgement for ever. Who supervises it says what its part is.
+/// MariaDB options for a member of a replica group. Whatever its earlier role, it starts read-only,
+/// does not replicate, and makes commits wait indefinitely for a replica's acknowledgement. The
+/// supervisor then assigns its role.
 const OF_A_GROUP: [&str; 5] = [
     "--read-only=ON",
     "--rpl-semi-sync-master-enabled=ON",
@@ -134,7 +134,7 @@ const OF_A_GROUP: [&str; 5] = [
     "--rpl-semi-sync-master-wait-no-slave=ON",
 ];
 
-/// The same for MySQL's servers.
+/// MySQL's equivalent of `REPLICATION`.
 const MYSQLS_REPLICATION: [&str; 8] = [
     "--plugin-load-add=mysql_clone.so",
     "--plugin-load-add=semisync_source.so",
@@ -153,8 +153,8 @@ const OF_MYSQLS_GROUP: [&str; 5] = [
     "--rpl-semi-sync-source-wait-no-replica=ON",
 ];
 
-/// What MySQL's `performance_schema` has no room for. Who waits for whose lock, and what the server logs of a full disk, is
-/// nowhere else; all the rest would take 250 MB of each server's memory.
+/// MySQL `performance_schema` buffers that are sized to 0, saving 250 MB per server. The schema
+/// stays on because it is the only source of lock waits and of logged disk-full errors.
 const UNSEEN: [&str; 22] = [
     "accounts-size",
     "digests-size",
@@ -180,7 +180,7 @@ const UNSEEN: [&str; 22] = [
     "users-size",
 ];
 
-/// Options that only one of the two families of servers knows.
+/// Returns the options that are specific to MariaDB or to MySQL.
 fn family_arguments(programs: &Programs) -> Vec<String> {
     if programs.is_mariadb() {
         vec![

@@ -1,5 +1,5 @@
-//! Keeps one server running: starts it, waits until it answers, restarts it when it
-//! dies, stops it in order at shutdown.
+//! Supervises one database server: starts it, waits until it is ready, restarts it after a crash,
+//! and stops it cleanly at shutdown.
 
 use crate::{
     Account, LocalError, Programs, ServerSettings, Spawner, child::ChildCommand, leftover,
@@ -15,52 +15,52 @@ use std::{
 };
 use tokio::{process::Child, sync::watch};
 
-/// How long a server may take to answer; crash recovery is part of it.
+/// Startup timeout of a server, including crash recovery.
 const READY_WAIT: Duration = Duration::from_secs(120);
-/// How long a server may take to shut down in order before it is killed.
+/// How long a server may take to shut down cleanly before it is killed.
 const STOP_WAIT: Duration = Duration::from_secs(20);
-/// Between two tries to log in to a starting server.
+/// Interval between login attempts on a starting server.
 const READY_POLL: Duration = Duration::from_millis(20);
-/// The pauses between restarts.
+/// Backoff between restarts.
 const RESTART_PAUSES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 5_000 };
-/// A server that has run this long has its pause forgotten.
+/// Uptime after which the restart backoff is reset.
 const STEADY_AFTER: Duration = Duration::from_secs(30);
-/// How much of an error log is searched for the reason of a failure.
+/// Number of bytes at the end of the error log that are searched for the cause of a failure.
 const LOG_TAIL_BYTES: usize = 16 * 1024;
 
-/// What a supervised server is doing.
+/// State of a supervised server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerState {
-    /// Started, not answering yet.
+    /// Started but not yet accepting connections.
     Starting,
-    /// Answering.
+    /// Accepting connections.
     Running {
-        /// Its process id.
+        /// Process id.
         pid: u32,
     },
-    /// It died; it will be started again.
+    /// Crashed; it will be restarted.
     Down {
-        /// Why, in one line.
+        /// The cause, in one line.
         reason: String,
     },
-    /// Stopped in order.
+    /// Shut down on request.
     Stopped,
 }
 
-/// One server and what keeps it running.
+/// Keeps one database server running.
 #[derive(Debug)]
 pub struct Supervisor {
-    /// Its name in logs: the shard's.
+    /// Server name, used in logs.
     pub name: String,
-    /// Its command line, but for whether it is one of a group.
+    /// Startup settings. Their `replicated` field is overridden by the channel below.
     pub settings: ServerSettings,
-    /// Whether it is one of a group, by the next time it is started.
+    /// Whether the server starts as a member of a replica group; read at each start.
     pub replicated: watch::Receiver<bool>,
-    /// The programs it is started from.
+    /// The server's binaries.
     pub programs: Programs,
-    /// The account by which it is known to answer.
+    /// The account used for the readiness check.
     pub account: Account,
-    /// Who starts the process.
+    /// Spawns the server process.
     pub spawner: Spawner,
 }
 
@@ -70,9 +70,9 @@ enum Ended {
 }
 
 impl Supervisor {
-    /// Runs until `shutdown`; state changes are published on `state`.
+    /// Runs until `shutdown`, publishing state changes on `state`.
     ///
-    /// The first start must succeed, later ones are tried for ever.
+    /// The first start must succeed; restarts are retried indefinitely.
     pub async fn run(
         self,
         shutdown: Shutdown,
@@ -95,7 +95,7 @@ impl Supervisor {
             if begun.elapsed() > STEADY_AFTER {
                 pauses.reset();
             }
-            tracing::error!(server = %self.name, %reason, "server died; starting it again");
+            tracing::error!(server = %self.name, %reason, "server exited unexpectedly; restarting it");
             state.send_replace(ServerState::Down { reason });
             if shutdown.or(tokio::time::sleep(pauses.next_delay())).await.is_none() {
                 state.send_replace(ServerState::Stopped);
@@ -110,7 +110,7 @@ impl Supervisor {
         state: &watch::Sender<ServerState>,
     ) -> Result<Ended, LocalError> {
         for pid in leftover::end_all(&self.settings.data_dir).await? {
-            tracing::warn!(server = %self.name, pid, "ended a server left by an earlier run");
+            tracing::warn!(server = %self.name, pid, "stopped a server left over from an earlier run");
         }
         state.send_replace(ServerState::Starting);
         let log_start = fs::metadata(&self.settings.error_log).map_or(0, |file| file.len());
@@ -128,7 +128,7 @@ impl Supervisor {
         tokio::select! {
             status = child.wait() => {
                 let status = status.map_or_else(|error| error.to_string(), |s| s.to_string());
-                Ok(Ended::Died(format!("pid {pid} ended: {status}")))
+                Ok(Ended::Died(format!("pid {pid} exited: {status}")))
             }
             () = shutdown.triggered() => {
                 self.stop(&mut child).await;
@@ -185,7 +185,7 @@ impl Supervisor {
         }
     }
 
-    /// Stops the server in order, or kills it when it does not obey; InnoDB recovers then.
+    /// Shuts the server down cleanly, or kills it after a timeout and relies on InnoDB recovery.
     async fn stop(&self, child: &mut Child) {
         let Some(pid) = child.id() else { return };
         if let Some(process) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw)
@@ -195,14 +195,14 @@ impl Supervisor {
             tracing::info!(server = %self.name, pid, "server stopped");
             return;
         }
-        tracing::error!(server = %self.name, pid, "server does not stop; killing it");
+        tracing::error!(server = %self.name, pid, "server did not stop in time; killing it");
         if let Err(error) = child.kill().await {
-            tracing::error!(server = %self.name, pid, %error, "server cannot be killed");
+            tracing::error!(server = %self.name, pid, %error, "cannot kill the server");
         }
     }
 }
 
-/// Logs in through the socket and asks for one value.
+/// Checks readiness by logging in through the socket and running `SELECT 1`.
 async fn answers(socket: &Path, account: &Account) -> Result<(), String> {
     let options = mysql_async::OptsBuilder::default()
         .socket(Some(socket.display().to_string()))
@@ -214,7 +214,7 @@ async fn answers(socket: &Path, account: &Account) -> Result<(), String> {
     connection.disconnect().await.map_err(|error| shardline_base::chain(&error))
 }
 
-/// The lines marked as errors that a server has logged after byte `start`.
+/// Returns the last 3 `[ERROR]` lines logged after byte `start`, or a pointer to the log.
 pub fn errors_in_log(path: &Path, start: u64) -> String {
     let text = fs::read(path).unwrap_or_default();
     let start = usize::try_from(start).unwrap_or(0).min(text.len());

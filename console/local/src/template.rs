@@ -1,5 +1,5 @@
-//! One data folder made once and copied for each server: a copy takes a tenth of the
-//! time of a fresh one.
+//! A template data directory, initialized once and copied for each server. Copying takes about 10%
+//! of the time that initializing does.
 
 use crate::{Account, LocalError, Programs, program::Installer, settings::REDO_LOG_MIB};
 use std::{
@@ -8,18 +8,18 @@ use std::{
     process::Command,
 };
 
-/// How many of an installer's last lines an error carries.
+/// Maximum number of installer output lines quoted in an error.
 const OUTPUT_LINES_MAX: usize = 5;
 
-/// A data folder with system tables and the account, that no server runs on.
+/// An initialized data directory with the system tables and the account. No server runs on it.
 #[derive(Clone, Debug)]
 pub struct Template {
     path: PathBuf,
 }
 
 impl Template {
-    /// Makes the template at `path`, unless it is there; the account logs in from `places`. An interrupted
-    /// attempt leaves nothing that a later one would take for whole.
+    /// Creates the template at `path` unless it exists, with the account allowed from `places`. An
+    /// interrupted attempt leaves nothing that could be mistaken for a complete template.
     pub fn prepare(
         programs: &Programs,
         path: &Path,
@@ -32,8 +32,8 @@ impl Template {
             fs::create_dir_all(&draft).map_err(LocalError::file("create", &draft))?;
             let sql_file = path.with_extension("sql");
             crate::account::write_secret(&sql_file, &account.create_sql(places))?;
-            // A starting server removes all temporary tables that it finds, also those of
-            // others: it needs a folder of its own for them.
+            // A starting server deletes all temporary tables in its `tmpdir`, including those of
+            // other servers, so it needs its own.
             let temporary = path.with_extension("tmp");
             fs::create_dir_all(&temporary).map_err(LocalError::file("create", &temporary))?;
             let made = initialize(programs, &draft, &sql_file, &temporary);
@@ -46,8 +46,8 @@ impl Template {
         Ok(Self { path: path.to_owned() })
     }
 
-    /// Copies the template to `target`, unless it is there, whole or not at all.
-    /// Filesystems that can share blocks between files do.
+    /// Copies the template to `target` atomically, unless `target` exists. File systems that
+    /// support block sharing use it.
     pub fn copy_to(&self, target: &Path) -> Result<(), LocalError> {
         if target.is_dir() {
             return Ok(());
@@ -59,7 +59,7 @@ impl Template {
     }
 }
 
-/// True when servers must be told `--user=root`, which they otherwise refuse to run as.
+/// Returns whether this process is root, in which case servers need `--user=root` to start.
 pub fn running_as_root() -> bool {
     rustix::process::geteuid().is_root()
 }
@@ -94,7 +94,7 @@ fn initialize(
             command
         }
     };
-    // systemd may wait for the server that comes after it.
+    // The installer must not notify systemd, which may be waiting for the real server.
     command.env_remove("NOTIFY_SOCKET");
     command.arg(format!("--tmpdir={}", temporary.display()));
     if running_as_root() {
@@ -111,7 +111,7 @@ fn initialize(
     })
 }
 
-/// The lines of an installer's output that say what went wrong, else its last ones.
+/// Returns the installer's last error lines, or else its last lines.
 fn telling_lines(stdout: &[u8], stderr: &[u8]) -> String {
     let text = [String::from_utf8_lossy(stdout), String::from_utf8_lossy(stderr)].join("\n");
     let errors: Vec<&str> =

@@ -1,6 +1,5 @@
-//! Alarms: what somebody must know of now. [`rules`] say what that is, [`board`] when an alarm begins and ends,
-//! [`receiver`] tells others. All of it is pure but for the sending; who looks and who keeps alarms is in
-//! `shardline_operations::alarms`.
+//! Alarms. [`rules`] defines the conditions, [`board`] raises and resolves alarms, and [`receiver`]
+//! sends notifications. `shardline_operations` collects the facts and stores the alarms.
 
 pub mod alarm;
 pub mod rule;

@@ -1,5 +1,5 @@
-//! The inspection: what is not as it should be, how bad that is, and what mends it. Whoever asks the servers
-//! fills [`facts::Facts`]; everything here is pure. A new check is one entry in a table of [`checks`].
+//! Inspection: health checks that report problems with a severity and a fix. The caller collects
+//! [`facts::Facts`]; nothing here does I/O. To add a check, add an entry to a table in [`checks`].
 
 pub mod certificate;
 pub mod facts;

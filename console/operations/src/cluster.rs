@@ -1,4 +1,4 @@
-//! The cluster as a whole: what is up, and one sentence about it.
+//! Cluster status: the state of shards, servers, proxies and metadata nodes, and overall health.
 
 use crate::{
     Operations, ShardView, control::upgrade::ClusterVersionView, statistics::live::PointView,
@@ -21,15 +21,15 @@ use shardline_monitor::{
 };
 use std::time::Duration;
 
-/// How long a server may take to say how it is.
+/// Timeout for querying a server's status.
 const ASK_MAX: Duration = Duration::from_secs(4);
-/// A proxy that has not renewed its lease for so long is late.
+/// A proxy is reported as late after this long without renewing its lease.
 const RENEWAL_LATE_MS: u64 = 3_000;
 
-/// From this rate of failed statements on, if they are most statements, the cluster is unhealthy.
+/// Minimum error rate for `errors_high`; at least 50% of statements must also fail.
 const ERRORS_PER_S_MIN: f64 = 10.0;
 
-/// How good or bad it is.
+/// Overall health level.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -38,162 +38,162 @@ pub enum HealthLevel {
     /// Everything is up.
     #[default]
     Ok,
-    /// Somebody should look.
+    /// Something needs attention.
     Warn,
-    /// Statements fail.
+    /// Statements are failing.
     Bad,
 }
 
-/// Why it is not good.
+/// A reason why the cluster is not healthy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HealthReason {
-    /// For programs: `shard_down`, `no_leader` ...
+    /// Machine-readable code, such as `shard_down` or `no_leader`.
     pub code: String,
-    /// For people.
+    /// Human-readable description.
     pub text: String,
-    /// Where to look.
+    /// Path of the console page with details.
     pub link: String,
 }
 
-/// How the cluster is.
+/// Cluster health.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
-    /// In a word.
+    /// Overall level: the worst among the reasons.
     pub level: HealthLevel,
-    /// In a sentence.
+    /// One-sentence summary.
     pub sentence: String,
-    /// Why it is not good.
+    /// Current problems, most severe first.
     pub reasons: Vec<HealthReason>,
 }
 
-/// How many of something are up.
+/// The number of components that are up, out of the total.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpCount {
-    /// Those that are.
+    /// Number that are up.
     pub up: u64,
-    /// All. Of the shards those that have rows.
+    /// Total number. For shards, compute nodes are not counted.
     pub all: u64,
 }
 
-/// The cluster.
+/// Cluster status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterView {
-    /// Its name.
+    /// Cluster name.
     pub name: String,
-    /// The version of the process that answers.
+    /// Shardline version of the responding process.
     pub version: String,
     /// The cluster version, and whether an upgrade waits to be finalized.
     #[serde(default)]
     pub cluster_version: ClusterVersionView,
-    /// The catalog's version.
+    /// Catalog version.
     pub epoch: u64,
-    /// The version of all that plans depend on: the ETag.
+    /// Last catalog version that affects plans; also sent as the `ETag` header.
     pub plans_epoch: u64,
-    /// How it is.
+    /// Cluster health.
     pub health: Health,
-    /// Shards whose primary answers.
+    /// Shards whose primary is reachable.
     pub shards: UpCount,
     /// Proxies that hold a lease.
     pub proxies: UpCount,
-    /// Metadata nodes that follow the leader; all when only some are asked.
+    /// Metadata nodes that keep up with the leader. Nodes of unknown lag count as up.
     pub meta_nodes: UpCount,
-    /// The leading metadata node.
+    /// Id of the metadata leader; null if there is none or it is unknown.
     pub leader: Option<u64>,
-    /// Jobs that are not over.
+    /// Number of unfinished jobs.
     pub jobs_running: u64,
-    /// Databases.
+    /// Number of databases.
     pub databases: u64,
-    /// Tables and views.
+    /// Number of tables and views.
     pub tables: u64,
-    /// How long the proxy of this process has been up.
+    /// Uptime of the proxy in the responding process, in seconds.
     pub uptime_s: u64,
-    /// The last second.
+    /// That proxy's statement metrics for the last second.
     pub now: Option<PointView>,
 }
 
-/// A server.
+/// A database server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerView {
-    /// Its shard.
+    /// Shard name.
     pub shard: String,
     /// `primary` or `replica`.
     pub role: String,
-    /// Its address.
+    /// Server address, as `host:port`.
     pub address: String,
-    /// Its zone.
+    /// Zone; null if unassigned.
     #[serde(default)]
     pub zone: Option<String>,
-    /// Whether it answers.
+    /// Whether the server is reachable.
     pub up: bool,
-    /// Why it does not.
+    /// Why the server is unreachable.
     pub problem: Option<String>,
-    /// Its version.
+    /// Server version.
     pub version: Option<String>,
-    /// How long it has been up.
+    /// Uptime, in seconds.
     pub uptime_s: Option<u64>,
-    /// Its connections.
+    /// Number of open connections.
     pub connections: Option<u64>,
-    /// The most it takes.
+    /// The server's `max_connections`.
     pub connections_max: Option<u64>,
-    /// Whether it takes no writes.
+    /// Whether the server is read-only.
     pub read_only: Option<bool>,
-    /// How far a replica is behind; None when it does not replicate, or does not say.
+    /// Replication lag, in milliseconds; null if the server is not replicating or it is unknown.
     pub lag_ms: Option<u64>,
 }
 
 /// A proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProxyView {
-    /// Its id.
+    /// Proxy id.
     pub id: u32,
-    /// This life of it.
+    /// Incarnation number, which identifies this run of the proxy.
     pub incarnation: u64,
-    /// Where it listens.
+    /// Listen address.
     pub address: String,
-    /// Its zone.
+    /// Zone; null if unassigned.
     #[serde(default)]
     pub zone: Option<String>,
-    /// Its version.
+    /// Shardline version.
     pub version: String,
-    /// `live`.
+    /// Always `live`.
     pub state: String,
-    /// The catalog that it acts by.
+    /// Latest catalog version that the proxy has acknowledged.
     pub acknowledged_epoch: Option<u64>,
-    /// Since its last renewal.
+    /// Time since the last lease renewal, in milliseconds.
     pub renewed_ms_ago: Option<u64>,
-    /// Whether it is in the process that answers.
+    /// Whether the proxy runs in the responding process.
     pub here: bool,
-    /// Its sessions.
+    /// Number of client sessions.
     pub sessions: Option<u64>,
     /// Statements in the last second.
     pub statements_per_s: Option<u64>,
-    /// Of a hundred of these all but one took no longer, in microseconds.
+    /// 99th percentile latency of those statements, in microseconds.
     pub p99_us: Option<u64>,
 }
 
 /// A metadata node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MetaNodeView {
-    /// Its id.
+    /// Node id.
     pub id: u64,
-    /// Its address.
+    /// Node address.
     pub address: String,
-    /// Its zone.
+    /// Zone; null if unassigned.
     #[serde(default)]
     pub zone: Option<String>,
     /// `leader`, `follower` or `learner`.
     pub role: String,
-    /// The last entry of the log that it has, as far as the leader knows.
+    /// Index of the last Raft log entry that the leader knows this node has.
     pub matched_index: Option<u64>,
-    /// The last entry of the log.
+    /// Index of the last entry in the Raft log.
     pub last_index: Option<u64>,
 }
 
 impl Operations {
-    /// The cluster as a whole.
+    /// Returns the cluster status.
     ///
     /// # Errors
-    /// None: what cannot be reached is what it says.
+    /// None: unreachable components are reported in the result.
     pub async fn cluster(&self) -> ClusterView {
         let catalog = self.control.catalog();
         let (shards, status) = tokio::join!(
@@ -229,7 +229,7 @@ impl Operations {
         }
     }
 
-    /// All servers of all shards.
+    /// Lists the servers of all shards.
     pub async fn server_views(&self) -> Vec<ServerView> {
         let catalog = self.control.catalog();
         let mut asked = Vec::new();
@@ -254,7 +254,7 @@ impl Operations {
         match asked {
             Ok(Ok(())) => view.up = true,
             Ok(Err(error)) => view.problem = Some(error.message),
-            Err(_) => view.problem = Some(format!("no answer within {} s", ASK_MAX.as_secs())),
+            Err(_) => view.problem = Some(format!("no response within {} s", ASK_MAX.as_secs())),
         }
         view
     }
@@ -282,10 +282,10 @@ impl Operations {
         Ok(())
     }
 
-    /// All proxies, and the lives of former ones that still matter.
+    /// Lists the proxies that hold a lease.
     ///
     /// # Errors
-    /// The metadata service does not answer.
+    /// The metadata service is unreachable.
     pub async fn proxies(&self) -> Result<Vec<ProxyView>, OperationError> {
         let status = self.meta_status().await?;
         let here = self.statistics.inside.get().and_then(|inside| inside.proxy());
@@ -307,10 +307,10 @@ impl Operations {
         Ok(live.collect())
     }
 
-    /// All metadata nodes.
+    /// Lists the metadata nodes.
     ///
     /// # Errors
-    /// None of them answers.
+    /// No metadata node is reachable.
     pub async fn meta_nodes(&self) -> Result<Vec<MetaNodeView>, OperationError> {
         let status = self.meta_status().await?;
         let catalog = self.control.catalog();
@@ -339,7 +339,7 @@ impl Operations {
     }
 }
 
-/// Nodes that lack entries that others have for long.
+/// Returns the nodes that are more than 1,000 log entries behind.
 fn late_nodes(status: &ClusterStatus) -> Vec<u64> {
     const BEHIND_MAX: u64 = 1_000;
     let last = status.last_log_index.unwrap_or(0);
@@ -362,7 +362,7 @@ fn health(
     for shard in shards {
         let link = format!("/shards/{}", shard.name);
         if !shard.up {
-            let why = shard.problem.as_deref().unwrap_or("it does not answer");
+            let why = shard.problem.as_deref().unwrap_or("no response");
             let level = if shard.computes() { HealthLevel::Warn } else { HealthLevel::Bad };
             add(level, "shard_down", format!("shard {}: {why}", shard.name), link);
         } else if shard.state != "serving" && !shard.computes() {
@@ -374,7 +374,7 @@ fn health(
         None => add(
             HealthLevel::Bad,
             "no_leader",
-            "the metadata service does not answer".to_owned(),
+            "the metadata service is unreachable".to_owned(),
             "/meta-nodes".to_owned(),
         ),
         Some(status) => {
@@ -392,7 +392,7 @@ fn health(
             let ended = status.incarnations.iter();
             let ended = ended.filter(|one| one.state == IncarnationState::Ended).count();
             if ended > 0 {
-                let text = format!("{ended} proxies have ended and are not fenced yet");
+                let text = format!("{ended} stopped proxies are not fenced yet");
                 add(HealthLevel::Warn, "incarnations_ended", text, "/proxies".to_owned());
             }
         }
@@ -400,14 +400,14 @@ fn health(
     for (id, job) in &catalog.jobs {
         if job.state.phase == JobPhase::Failed {
             let why = job.state.last_error.as_deref().unwrap_or("see its log");
-            let text = format!("job {} has failed: {why}", id.0);
+            let text = format!("job {} failed: {why}", id.0);
             add(HealthLevel::Warn, "job_failed", text, format!("/jobs/{}", id.0));
         }
     }
     if let Some(PointView { errors_per_s, statements_per_s, .. }) = now
         && errors_per_s >= ERRORS_PER_S_MIN.max(statements_per_s / 2.0)
     {
-        let text = format!("{errors_per_s:.0} of {statements_per_s:.0} statements a second fail");
+        let text = format!("{errors_per_s:.0} of {statements_per_s:.0} statements/s are failing");
         add(HealthLevel::Bad, "errors_high", text, "/cluster".to_owned());
     }
     for alarm in alarms.iter().filter(|alarm| alarm.level != Level::Low) {
@@ -426,14 +426,14 @@ fn health(
         counted(status.map_or(0, |status| status.nodes.len()), "metadata node", "metadata nodes"),
     );
     let sentence = match &reasons[..] {
-        [] => format!("Everything is well: {counts}."),
+        [] => format!("Healthy: {counts}."),
         [one] => format!("{counts}; {}.", one.text),
         [one, rest @ ..] => format!("{counts}; {} (and {} more).", one.text, rest.len()),
     };
     Health { level, sentence, reasons }
 }
 
-/// Of the shards that have rows.
+/// Counts the shards that are up, excluding compute nodes.
 fn up_count(shards: &[ShardView]) -> UpCount {
     let with_rows = || shards.iter().filter(|shard| !shard.computes());
     UpCount {

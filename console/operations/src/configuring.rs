@@ -22,6 +22,6 @@ pub struct Configuring {
     pub(crate) topology: Arc<Topology>,
     /// The servers that this process runs.
     pub(crate) local: Late<Arc<LocalShards>>,
-    /// One configuration is applied at a time.
+    /// Serializes configuration applies.
     pub(crate) applying: tokio::sync::Mutex<()>,
 }

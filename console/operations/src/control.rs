@@ -27,7 +27,7 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// The catalog of now. A copy: whoever holds the client's own keeps proxies from acknowledging newer ones.
+    /// Clones the catalog: holding the shared snapshot would block acknowledging newer epochs.
     pub(crate) fn catalog(&self) -> Catalog {
         Catalog::clone(&self.meta.catalog())
     }
@@ -39,7 +39,7 @@ impl ControlPlane {
         })
     }
 
-    /// Waits until every proxy acts by an epoch or a newer one.
+    /// Waits until every proxy has acknowledged epoch `since` or a later one.
     pub(crate) async fn acknowledged(&self, since: Epoch) -> Result<(), OperationError> {
         let begun = Instant::now();
         loop {
@@ -56,23 +56,23 @@ impl ControlPlane {
                     .map(|lease| format!("{} ({})", lease.proxy, lease.registration.address))
                     .collect();
                 let who = match behind.is_empty() {
-                    true => "a proxy that has ended and is not fenced".to_owned(),
+                    true => "a stopped proxy that is not fenced yet".to_owned(),
                     false => format!("proxies {}", behind.join(", ")),
                 };
                 return Err(OperationError::timed_out(
                     "acknowledge",
                     format!(
-                        "{who} did not follow the catalog within {} s",
+                        "{who} did not acknowledge the catalog change within {} s",
                         ACKNOWLEDGE_MAX.as_secs()
                     ),
                 )
-                .hint("look for long statements with SHOW PROCESSLIST, then run it again"));
+                .hint("check SHOW PROCESSLIST for long-running statements, then retry"));
             }
             tokio::time::sleep(LOOK_PAUSE).await;
         }
     }
 
-    /// A connection to a server that is called `name` in messages.
+    /// Connects to a server. `name` identifies its shard in error messages.
     pub(crate) async fn server(
         &self,
         name: &str,
@@ -81,14 +81,14 @@ impl ControlPlane {
         Server::connect(name, address, &self.account).await
     }
 
-    /// The same for whoever moves rows.
+    /// Returns the connection details of a server for the row mover.
     pub(crate) fn endpoint(&self, address: &ServerAddress) -> Endpoint {
         endpoint(address, &self.account)
     }
 }
 
-/// How long proxies may take to acknowledge a change.
+/// Timeout for proxies to acknowledge a catalog change.
 const ACKNOWLEDGE_MAX: Duration = Duration::from_secs(60);
 
-/// Between two looks at something that is waited for.
+/// Polling interval for waits.
 pub(crate) const LOOK_PAUSE: Duration = Duration::from_millis(20);

@@ -1,6 +1,6 @@
-//! What operators do with a cluster: shards that come and go, data that is moved between them, jobs. The
-//! command line, the HTTP API and the statements of Shardline call this and nothing else. Everything that
-//! takes long is a job of the cluster; what is here begins it, steers it and shows it.
+//! Cluster operations: adding and removing shards, moving data between them, and managing jobs.
+//! The CLI, the HTTP API and Shardline's SQL procedures all go through this layer. Long-running
+//! work runs as a cluster job; this layer starts, controls and reports on it.
 
 pub mod request;
 pub mod view;
@@ -70,8 +70,8 @@ impl std::fmt::Debug for Operations {
 }
 
 impl Operations {
-    /// The operations of a process with this account on the shards' servers. Long ones run on the
-    /// runtime that this is called on.
+    /// Creates the operations layer, which logs in to the shards' servers as `account`. Long
+    /// operations run on the caller's runtime.
     pub fn new(meta: Arc<MetaClient>, account: Account) -> Arc<Self> {
         let (inside, local, supervisor) = (Late::default(), Late::default(), Late::default());
         let control = Arc::new(ControlPlane { meta, account });
@@ -132,41 +132,41 @@ impl Operations {
         })
     }
 
-    /// Tells that this process runs the shards' servers.
+    /// Registers the shard servers that this process runs.
     pub fn set_local(&self, local: Arc<LocalShards>) {
         if let Some(supervisor) = self.topology.supervisor.get() {
             supervisor.set_local(local.clone());
         }
-        // Told once, by whoever builds the process.
+        // Set only once, at process startup.
         let _ = self.topology.local.set(local);
     }
 
-    /// Tells what drives jobs in this process.
+    /// Registers the job driver of this process.
     pub fn set_driver(&self, driver: Arc<Driver>) {
         let _ = self.rebalancing.driver.set(driver);
     }
 
-    /// Tells what watches over replica groups. To be called before [`Operations::set_local`].
+    /// Registers the supervisor. Call this before [`Operations::set_local`].
     pub fn set_supervisor(&self, supervisor: Arc<Supervisor>) {
         let _ = self.topology.supervisor.set(supervisor);
     }
 
-    /// Tells which proxy is in this process.
+    /// Registers the proxy of this process.
     pub fn set_inside(&self, inside: Inside) {
         let _ = self.statistics.inside.set(inside);
     }
 
-    /// Tells where backups go when nobody names a place.
+    /// Sets the default backup directory.
     pub fn set_backup_folder(&self, folder: std::path::PathBuf) {
         let _ = self.recovery.backup_folder.set(folder);
     }
 
-    /// Tells of a certificate that this process shows, so that its end is seen in time.
+    /// Registers a certificate that this process presents, so that its expiry is monitored.
     pub fn add_certificate(&self, path: std::path::PathBuf) {
         self.monitoring.certificates.lock().push(path);
     }
 
-    /// Notes what becomes of jobs, until it is told to stop.
+    /// Records job history until `stop`.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
         stop.or(self.rebalancing.follow_jobs()).await;
     }
@@ -177,7 +177,7 @@ impl Operations {
             if self.recovery.leads()
                 && let Err(error) = self.monitoring.inspect_when_due().await
             {
-                tracing::warn!(%error, "a scheduled inspection waits");
+                tracing::warn!(%error, "scheduled inspection postponed");
             }
             self.recovery.run_schedules().await;
         }

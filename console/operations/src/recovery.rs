@@ -31,6 +31,6 @@ pub struct Recovery {
     pub(crate) archive_health: archives::ArchiveHealth,
     /// The backups and restores that run in this process.
     pub(crate) works: JobSet<String, Progress>,
-    /// Where long operations run.
+    /// Runtime for long operations.
     pub(crate) runtime: tokio::runtime::Handle,
 }

@@ -1,105 +1,105 @@
-//! What is asked of operations, as the API takes it in JSON.
+//! JSON request types for rebalancing and job control.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_rebalancer::plan::{Measure, RebalancePlan};
 
-/// What data is to be where. One goal; the tables it is for, and the shards that it concerns.
+/// A rebalance goal, with the tables and shards that it applies to. Set exactly one goal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PlanRequest {
-    /// Everything is to be even over all shards, or over those in `to`.
+    /// Balance the data across all shards, or across those in `to`.
     pub all: bool,
-    /// Names of shards.
+    /// Names of the target shards.
     pub to: Vec<String>,
-    /// This shard is to be empty.
+    /// Move all data off this shard.
     pub drain: Option<String>,
-    /// By what shards are to be even.
+    /// Measure to balance by: `slots`, `rows`, `bytes` or `load`.
     #[schemars(with = "Option<String>")]
     pub by: Option<Measure>,
-    /// `database.table`: only these and what is colocated with them.
+    /// Limit the plan to these tables (`database.table`) and those colocated with them.
     pub tables: Vec<String>,
-    /// Slots of a hash placement: `0-99,200`.
+    /// Move these slots of a hash-sharded table, as in `0-99,200`.
     pub slots: Option<String>,
-    /// Keys of a range placement: `first..end`, the end exclusive, either may be empty.
+    /// Move this key range, as `first..end`. The end is exclusive; either bound may be empty.
     pub range: Option<String>,
-    /// Values of a list placement.
+    /// Move these values of a list-sharded table.
     pub values: Vec<String>,
-    /// A key that is to be alone on a shard.
+    /// Give this key a shard of its own.
     pub isolate: Option<String>,
-    /// A key at which an interval is cut; the upper part goes to `to`.
+    /// Split a range at this key and move the upper part to the shard in `to`.
     pub split: Option<String>,
-    /// A key whose interval joins the one below.
+    /// Merge the range that contains this key with the range below it.
     pub merge: Option<String>,
-    /// The copy's limit, for the estimate.
+    /// Maximum copy rate in MB/s, used to estimate the duration.
     pub max_mbps: Option<u32>,
-    /// Whether to tell where the statements of the last hours would go then.
+    /// Also forecast how the statements of recent hours would be routed after the rebalance.
     pub simulate: bool,
 }
 
-/// How far a job goes by itself.
+/// The stage at which a job stops and waits for the operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum UntilRequest {
-    /// Everything could change its owner.
+    /// Stop when all data is ready for cutover.
     Ready,
-    /// Everything has changed its owner, and could go back.
+    /// Stop after cutover, while rollback is still possible.
     #[default]
     Moved,
-    /// Nothing goes back any more.
+    /// Run to completion, after which rollback is impossible.
     Finished,
 }
 
-/// How fast a job may be. What is not named stays as it is.
+/// Throttle settings for a job. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ThrottleRequest {
-    /// Megabytes a second; 0 is no limit.
+    /// Maximum copy rate, in MB/s; 0 means unlimited.
     pub max_mbps: Option<u32>,
-    /// Replicas behind by more milliseconds make it wait; 0 is no limit.
+    /// Replica lag above which the copy slows down, in ms; 0 restores the default of 10 s.
     pub lag_max_ms: Option<u32>,
-    /// Clients whose statements take longer at their 99th percentile, in milliseconds, slow it down; 0 is twice as
-    /// long as without it.
+    /// Client p99 latency above which the copy slows down, in ms; 0 restores the default of 1.5x
+    /// the latency without the copy.
     pub p99_max_ms: Option<u32>,
-    /// `01:00-05:00` (UTC), or `always`.
+    /// Daily window in which the job may run, as `01:00-05:00` (UTC), or `always`.
     pub window: Option<String>,
 }
 
-/// A job that is to begin: of a plan, or of a goal that is planned now.
+/// A request to start a job from an existing plan or from a goal.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StartRequest {
-    /// A plan that was made before.
+    /// A previously created plan. Set either this or `goal`.
     #[schemars(with = "Option<serde_json::Value>")]
     pub plan: Option<RebalancePlan>,
-    /// What is wanted.
+    /// A goal to plan and start immediately.
     pub goal: Option<PlanRequest>,
-    /// How far it goes by itself.
+    /// Stage at which the job stops and waits for the operator.
     pub until: UntilRequest,
-    /// How fast it may be.
+    /// Throttle settings.
     pub throttle: ThrottleRequest,
 }
 
-/// What can be done with a job.
+/// An action on a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum JobVerb {
-    /// Stand still.
+    /// Pause the job.
     Pause,
-    /// Go on, also after a failure.
+    /// Resume a paused or failed job.
     Resume,
-    /// Change the owners.
+    /// Cut the data over to the target shards.
     Cutover,
-    /// Bring everything back.
+    /// Return the data to the source shards.
     Rollback,
-    /// Take away what would be needed to go back.
+    /// Delete the source copies, which makes rollback impossible.
     Finish,
-    /// Give it up before anything has changed its owner.
+    /// Abandon the job before any cutover.
     Cancel,
 }
 
 impl JobVerb {
-    /// All of them.
+    /// All job actions.
     pub const ALL: [JobVerb; 6] = [
         JobVerb::Pause,
         JobVerb::Resume,
@@ -109,7 +109,7 @@ impl JobVerb {
         JobVerb::Cancel,
     ];
 
-    /// As it is written.
+    /// Returns the name used in the CLI, the API and SQL.
     pub fn name(self) -> &'static str {
         match self {
             JobVerb::Pause => "pause",
@@ -121,7 +121,7 @@ impl JobVerb {
         }
     }
 
-    /// The verb of this name.
+    /// Parses a name, ignoring case.
     pub fn of(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|verb| verb.name().eq_ignore_ascii_case(name))
     }

@@ -1,4 +1,4 @@
-//! The same in SQL: procedures of the database `shardline`, SHOW JOBS, and tables that can be read.
+//! The SQL interface to operations: `CALL shardline.*`, `SHOW JOBS` and the virtual tables.
 
 use crate::{
     JobVerb, JobView, Operations, PlanRequest, ShardView, StartRequest,
@@ -23,13 +23,13 @@ use shardline_proxy::operations::{
 use shardline_rebalancer::plan::RebalancePlan;
 use std::sync::Arc;
 
-/// The longest text that is noted of a call, in bytes.
+/// Maximum length of a call's arguments or error in the audit log, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
-/// The longest name that is, in bytes.
+/// Maximum length of a name in the audit log, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// Digests of `shardline.top_sql`.
+/// Maximum number of rows in `shardline.top_sql`.
 const DIGEST_ROWS_MAX: usize = 1_000;
-/// Statements of `shardline.slow_sql`.
+/// Maximum number of rows in `shardline.slow_sql`.
 const SLOW_ROWS_MAX: usize = 1_000;
 /// The columns of SHOW JOBS and `shardline.jobs`.
 const JOBS: [(&str, bool); 20] = [
@@ -230,7 +230,7 @@ impl Operations {
         }
     }
 
-    /// Rows of what proxies know; none where this process has none.
+    /// Returns the rows of the sessions table; empty if this process has no proxy.
     async fn session_texts(&self) -> Vec<Vec<Option<String>>> {
         let sessions = self.statistics.session_rows(true).await.map(|all| all.items);
         let row = |one: SessionRow| {
@@ -327,7 +327,7 @@ impl Operations {
         table_of(&columns, self.topology.supervisor_notes(shard).into_iter().map(row).collect())
     }
 
-    /// One procedure, in the audit log before and after, but for what only looks.
+    /// Runs a procedure and, unless it is read-only, audits it before and after.
     async fn procedure_noted(
         &self,
         caller: &Caller,
@@ -340,9 +340,9 @@ impl Operations {
             return self.procedure(name, arguments).await;
         }
         if self.access.approval_policy().required {
-            let message = "changes need two people here, and a CALL cannot wait for the second one";
+            let message = "CALL cannot make changes while two-person approval is enabled";
             return Err(OperationError::precondition("approval_needed", message)
-                .hint("use the command line, the console or the API"));
+                .hint("use the CLI, the console or the API"));
         }
         let text = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
         let short = |text: &str| text[..text.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
@@ -367,13 +367,12 @@ impl Operations {
             Err(error) => (AuditPhase::Refused, text(error.message.clone())),
         };
         if let Err(error) = self.access.note(note).await {
-            // The line before says that it was asked for.
-            tracing::error!(procedure = name, %error, "what became of it is not in the audit log");
+            // The preceding entry still records the request.
+            tracing::error!(procedure = name, %error, "cannot audit the outcome");
         }
         done
     }
 
-    /// One procedure.
     async fn procedure(
         &self,
         name: &str,
@@ -389,7 +388,7 @@ impl Operations {
             ("key_samples", []) => Ok(table_of(&KEY_SAMPLES, self.statistics.sample_texts())),
             ("seen", [what, since]) => {
                 let rows = self.statistics.seen_texts(what, number(since)?).ok_or_else(|| {
-                    OperationError::usage("what is seen are digests, slow or points")
+                    OperationError::usage("the first argument must be digests, slow or points")
                 })?;
                 Ok(table_of(&[("value", false)], rows))
             }
@@ -413,7 +412,7 @@ impl Operations {
                 let verb = JobVerb::of(verb).ok_or_else(|| {
                     let names: Vec<&str> = JobVerb::ALL.iter().map(|verb| verb.name()).collect();
                     OperationError::usage(format!(
-                        "the first argument is one of {}",
+                        "the first argument must be one of {}",
                         names.join(", ")
                     ))
                 })?;
@@ -459,22 +458,22 @@ impl Operations {
                 {
                     Some(verb) => match arguments {
                         [id] => Ok(jobs(&self.rebalancing.job_verb(number(id)?, *verb).await?)),
-                        _ => Err(OperationError::usage(format!("CALL shardline.{name}(job)"))),
+                        _ => Err(OperationError::usage(format!("use CALL shardline.{name}(job)"))),
                     },
                     None => Err(OperationError::usage(format!(
-                        "there is no procedure shardline.{name} with {} arguments",
+                        "unknown procedure shardline.{name} with {} arguments",
                         arguments.len()
                     ))
-                    .hint("docs/sql-surface.md lists them")),
+                    .hint("see docs/reference/sql.md for the procedures")),
                 }
             }
         }
     }
 }
 
-/// Replicas, and who is the primary.
+/// Procedures for replicas, switchover and failover.
 impl Operations {
-    /// None when there is no such procedure.
+    /// Runs a replica procedure; `None` if `name` and `arguments` match none.
     async fn replica_procedure(
         &self,
         name: &str,
@@ -505,7 +504,7 @@ impl Operations {
         })
     }
 
-    /// All shards, after one was changed.
+    /// Returns the shards table if the change succeeded.
     async fn shown(
         &self,
         changed: Result<ShardView, OperationError>,
@@ -518,7 +517,7 @@ impl Operations {
 impl ProxyOperations for Operations {
     fn call(self: Arc<Self>, caller: Caller, procedure: String, arguments: Vec<String>) -> Answer {
         let runtime = self.recovery.runtime.clone();
-        // A task of its own: the session may go away in the middle.
+        // Spawned so that it completes even if the session disconnects.
         let call = async move {
             let done = self.procedure_noted(&caller, &procedure, &arguments).await;
             done.map_err(refusal)
@@ -554,7 +553,7 @@ fn switched(one: &Switched) -> OperationTable {
 }
 
 fn broken(error: &tokio::task::JoinError) -> OperationRefusal {
-    OperationRefusal { reason: format!("the operation broke off: {error}"), hint: None }
+    OperationRefusal { reason: format!("the operation was aborted: {error}"), hint: None }
 }
 
 fn refusal(error: OperationError) -> OperationRefusal {
@@ -583,7 +582,7 @@ fn planned(plan: &shardline_rebalancer::plan::RebalancePlan) -> OperationTable {
     table_of(&columns, rows.collect())
 }
 
-/// What a plan would do to the load: parts of 1 now and then.
+/// Returns a plan's load forecast, before and after the rebalance.
 fn foretold(plan: &RebalancePlan) -> OperationTable {
     let forecast = plan.forecast.clone().unwrap_or_default();
     let (now, then) = (&forecast.now, &forecast.then);

@@ -1,4 +1,4 @@
-//! What operations tell: plain data, the same for the command line, the API and SQL.
+//! Result types of operations: plain data shared by the CLI, the API and SQL.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,224 +10,224 @@ use std::sync::Arc;
 /// A shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardView {
-    /// Its number.
+    /// Shard id.
     pub id: u32,
-    /// Its name.
+    /// Shard name.
     pub name: String,
-    /// Its primary's address.
+    /// Address of the primary, as `host:port`.
     pub address: String,
-    /// Its replicas' addresses.
+    /// Addresses of the replicas.
     #[serde(default)]
     pub replicas: Vec<String>,
-    /// Its primary is being replaced: why, and since when.
+    /// Kind and start epoch of the primary change in progress; null if there is none.
     #[serde(default)]
     pub handover: Option<String>,
-    /// `serving`, `joining`, `draining` or `computing`.
+    /// `serving`, `joining`, `draining` or `computing` (a compute node).
     pub state: String,
-    /// Whether its primary answers.
+    /// Whether the primary is reachable.
     pub up: bool,
-    /// Why it does not.
+    /// Why the primary is unreachable.
     pub problem: Option<String>,
-    /// Slots that it owns, of all hash placements together.
+    /// Number of slots owned, summed over all hash placements.
     pub slots: u64,
-    /// Intervals and listed values that it owns.
+    /// Number of ranges and list values owned.
     pub intervals_and_values: u64,
-    /// Databases whose single tables live there.
+    /// Databases that have this shard as their home shard.
     pub home_of: Vec<String>,
-    /// Single tables that live there.
+    /// Single tables stored on this shard.
     pub single_tables: Vec<String>,
-    /// Rows, by the server's estimate.
+    /// Estimated number of rows.
     pub rows: Option<u64>,
-    /// Bytes of data and indexes, by the server's estimate.
+    /// Estimated size of data and indexes, in bytes.
     pub bytes: Option<u64>,
-    /// Moves that come from it or go to it.
+    /// Number of moves to or from this shard.
     pub moves: u64,
 }
 
 impl ShardView {
-    /// Whether it has no rows of its own, and gets those of statements that need several shards'.
+    /// Whether the shard is a compute node, which owns no rows and runs cross-shard statements.
     pub fn computes(&self) -> bool {
         self.state == "computing"
     }
 }
 
-/// One move of a job.
+/// One data move of a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MoveView {
-    /// Its number.
+    /// Move id.
     pub id: u64,
-    /// Its job.
+    /// Job id.
     pub job: u64,
-    /// How far it is by the catalog.
+    /// State of the move in the catalog.
     pub state: String,
-    /// Its tables.
+    /// Tables being moved, as `database.table`.
     pub tables: Vec<String>,
-    /// What goes.
+    /// Description of the slots, keys or values being moved.
     pub what: String,
-    /// Its owner before.
+    /// Source shard or shards.
     pub from: String,
-    /// Its owner afterwards.
+    /// Target shard or shards.
     pub to: String,
-    /// Rows copied.
+    /// Number of rows copied.
     pub rows_copied: u64,
-    /// Rows that there will be, by the server's estimate; None when only the driver knows.
+    /// Estimated total number of rows; null if only the job's driver knows it.
     pub rows_estimated: Option<u64>,
-    /// Bytes copied.
+    /// Number of bytes copied.
     pub bytes_copied: u64,
     /// Whether every row has been copied.
     pub copied: bool,
-    /// Rows a second now.
+    /// Current copy rate, in rows per second.
     pub rows_per_second: Option<f64>,
-    /// Bytes a second now.
+    /// Current copy rate, in bytes per second.
     pub bytes_per_second: Option<f64>,
-    /// Seconds until the copy ends.
+    /// Estimated time until the copy completes, in seconds.
     pub eta_s: Option<u64>,
-    /// How far the change stream is behind.
+    /// Change stream lag, in milliseconds.
     pub lag_ms: Option<u64>,
-    /// How long statements were held at its last change of owner.
+    /// How long the last cutover held statements, in milliseconds.
     pub pause_ms: Option<u64>,
-    /// Attempts to change the owner that were given up.
+    /// Number of abandoned cutover attempts.
     pub attempts: Option<u32>,
-    /// What it waits for.
+    /// What the move is waiting for; empty if nothing.
     pub waits_for: String,
-    /// What went wrong last.
+    /// Most recent error.
     pub last_error: Option<String>,
 }
 
-/// A job.
+/// A long-running cluster job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct JobView {
-    /// Its number.
+    /// Job id.
     pub id: u64,
-    /// `partial` or `full`.
+    /// `partial` (a rebalance), `full` (a reshard) or `schema` (a schema change).
     pub kind: String,
-    /// What it does.
+    /// One-line description.
     pub summary: String,
-    /// How far it is.
+    /// Current phase.
     pub phase: String,
-    /// What is wanted of it.
+    /// Desired state: `ready`, `moved`, `paused`, `cancelled`, `rolled back` or `finished`.
     pub wish: String,
-    /// When it was made, in seconds since 1970.
+    /// Creation time, in Unix seconds.
     pub created_unix_s: u64,
-    /// The life of the proxy that drives it.
+    /// Proxy incarnation that drives the job; null if none does.
     pub driver: Option<String>,
-    /// Whether that is this process.
+    /// Whether the responding process drives the job.
     pub driven_here: bool,
-    /// How much of all rows is copied.
+    /// Percentage of rows copied, from 0 to 100.
     pub percent: f64,
-    /// Rows copied.
+    /// Number of rows copied.
     pub rows_copied: u64,
-    /// Rows that there will be; None when only the driver knows.
+    /// Estimated total number of rows; null if only the job's driver knows it.
     pub rows_estimated: Option<u64>,
-    /// Bytes copied.
+    /// Number of bytes copied.
     pub bytes_copied: u64,
-    /// Rows a second now.
+    /// Current copy rate, in rows per second.
     pub rows_per_second: f64,
-    /// Bytes a second now.
+    /// Current copy rate, in bytes per second.
     pub bytes_per_second: f64,
-    /// Seconds until the copy ends.
+    /// Estimated time until the copy completes, in seconds.
     pub eta_s: Option<u64>,
-    /// The change stream that is farthest behind.
+    /// Highest change stream lag among the moves, in milliseconds.
     pub lag_ms: Option<u64>,
-    /// No farther may it be behind when the owners change.
+    /// Change stream lag below which a cutover can start, in milliseconds.
     pub lag_gate_ms: u64,
-    /// The longest that statements were held.
+    /// Longest time that a cutover held statements, in milliseconds.
     pub pause_ms: Option<u64>,
-    /// Attempts to change owners that were given up.
+    /// Number of abandoned cutover attempts.
     pub attempts: u32,
-    /// What it waits for.
+    /// What the job is waiting for; empty if nothing.
     pub waits_for: String,
-    /// What went wrong last.
+    /// Most recent error.
     pub last_error: Option<String>,
-    /// Megabytes a second at most.
+    /// Maximum copy rate, in MB/s; null means unlimited.
     pub max_mbps: Option<u32>,
-    /// Replicas may be behind by so much, in milliseconds; ten seconds when None.
+    /// Replica lag limit, in milliseconds; null means the default of 10 s.
     pub lag_max_ms: Option<u32>,
-    /// Clients may take so long at their 99th percentile; twice as long as without it when None.
+    /// Client p99 latency limit, in milliseconds; null means 1.5x the latency without the copy.
     pub p99_max_ms: Option<u32>,
-    /// The part of its time in which it copies, from 0 to 1.
+    /// Duty cycle: the fraction of time spent copying, from 0 to 1.
     pub share: Option<f64>,
-    /// What clients feel at their 99th percentile, in milliseconds.
+    /// Current client p99 latency, in milliseconds.
     pub clients_p99_ms: Option<f64>,
-    /// From here on it yields to them, in milliseconds.
+    /// Client p99 latency above which the copy throttles itself, in milliseconds.
     pub clients_p99_limit_ms: Option<f64>,
-    /// When it may run, UTC.
+    /// Daily window in which the job may run, in UTC; null means always.
     pub window: Option<String>,
-    /// Whether nothing follows.
+    /// Whether the job has ended.
     pub is_over: bool,
-    /// What may be done with it now.
+    /// Actions that are currently allowed.
     pub verbs: Vec<String>,
-    /// The same as commands.
+    /// CLI commands for those actions.
     pub next_steps: Vec<String>,
-    /// Its moves that are left.
+    /// Moves that have not ended.
     pub moves: Vec<MoveView>,
 }
 
-/// Something that happened to a job, as this process saw it.
+/// A job event that the responding process observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventView {
-    /// When, in seconds since 1970.
+    /// Event time, in Unix seconds.
     pub unix_s: u64,
-    /// The job.
+    /// Job id.
     pub job: u64,
-    /// What.
+    /// Description of the event.
     pub text: String,
 }
 
-/// What `start` did.
+/// The result of starting a rebalance or a drain.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Started {
-    /// The job; None when there was nothing to do.
+    /// The new job; null if there was nothing to move.
     pub job: Option<JobView>,
-    /// Jobs that move single tables, each of which ends by itself.
+    /// Ids of the jobs that move single tables; each finishes automatically.
     #[serde(default)]
     pub table_jobs: Vec<u64>,
-    /// What it does.
+    /// The plan that the job executes.
     #[schemars(with = "serde_json::Value")]
     pub plan: RebalancePlan,
 }
 
 impl Started {
-    /// The numbers of all jobs that have begun.
+    /// Returns the ids of all started jobs.
     pub fn jobs(&self) -> Vec<u64> {
         self.job.iter().map(|job| job.id).chain(self.table_jobs.iter().copied()).collect()
     }
 }
 
-/// Several of something.
+/// A list response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Listing<T> {
-    /// The form's version.
+    /// Format version: `shardline/v1`.
     pub api_version: String,
-    /// What the items are.
+    /// List type, such as `ShardList`.
     pub kind: String,
-    /// They.
+    /// The listed items.
     pub items: Vec<T>,
-    /// What is left out of them, and why.
+    /// Data that is missing from the list, and why.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
 }
 
 impl<T> Listing<T> {
-    /// A list of items of a kind.
+    /// Creates a list of the given kind.
     pub fn of(kind: &str, items: Vec<T>) -> Self {
         let (api_version, kind) = ("shardline/v1".to_owned(), kind.to_owned());
         Self { api_version, kind, items, missing: Vec::new() }
     }
 }
 
-/// The shard of a name.
+/// Looks up a shard by name.
 pub(crate) fn named<'a>(
     catalog: &'a Catalog,
     name: &str,
 ) -> Result<&'a Arc<Shard>, OperationError> {
-    catalog.shard_named(name).ok_or_else(|| {
-        OperationError::not_found("shard", name).hint("shardline shard list shows them")
-    })
+    catalog
+        .shard_named(name)
+        .ok_or_else(|| OperationError::not_found("shard", name).hint("run `shardline shard list`"))
 }
 
-/// Texts of a row, lossy; NULL is the empty one.
+/// Returns a column as a string, lossily; NULL becomes the empty string.
 pub(crate) fn text(row: &Values, place: usize) -> String {
     let value = row.get(place).and_then(Option::as_ref);
     value.map_or_else(String::new, |bytes| String::from_utf8_lossy(bytes).into_owned())

@@ -1,14 +1,14 @@
-//! The arguments of procedures in SQL: words like those of the command line.
+//! Parses the arguments of SQL procedures, which mirror the CLI options.
 
 use crate::{PlanRequest, ThrottleRequest, UntilRequest};
 use shardline_admin::error::OperationError;
 
-/// A job's number.
+/// Parses a job id.
 pub(super) fn number(text: &str) -> Result<u64, OperationError> {
-    text.parse().map_err(|_| OperationError::usage(format!("{text:?} is no number of a job")))
+    text.parse().map_err(|_| OperationError::usage(format!("{text:?} is not a valid job id")))
 }
 
-/// `'until=finished'` among the arguments, and the others.
+/// Extracts the `'until=...'` argument, and returns it with the remaining arguments.
 pub(super) fn until(words: &[String]) -> Result<(UntilRequest, Vec<String>), OperationError> {
     let mut until = UntilRequest::default();
     let mut others = Vec::new();
@@ -17,14 +17,14 @@ pub(super) fn until(words: &[String]) -> Result<(UntilRequest, Vec<String>), Ope
             Some("ready") => until = UntilRequest::Ready,
             Some("moved") => until = UntilRequest::Moved,
             Some("finished") => until = UntilRequest::Finished,
-            Some(_) => return Err(OperationError::usage("until is ready, moved or finished")),
+            Some(_) => return Err(OperationError::usage("until must be ready, moved or finished")),
             None => others.push(word.clone()),
         }
     }
     Ok((until, others))
 }
 
-/// A goal of arguments like `'all'`, `'drain=s1'`, `'table=shop.orders'`, `'slots=0-99'`, `'to=s4'`.
+/// Parses a goal from arguments such as `'all'`, `'drain=s1'`, `'slots=0-99'` and `'to=s4'`.
 pub(super) fn goal(words: &[String]) -> Result<PlanRequest, OperationError> {
     let mut request = PlanRequest::default();
     for word in words {
@@ -43,7 +43,7 @@ pub(super) fn goal(words: &[String]) -> Result<PlanRequest, OperationError> {
             "split" => request.split = Some(value),
             "merge" => request.merge = Some(value),
             _ => {
-                return Err(OperationError::usage(format!("{word:?} is not understood")).hint(
+                return Err(OperationError::usage(format!("unknown argument {word:?}")).hint(
                     "arguments are 'all', 'drain=SHARD', 'to=SHARD,..', 'table=db.t', 'by=rows', 'slots=0-99', \
                      'range=A..B', 'value=V', 'isolate=KEY', 'split=KEY', 'merge=KEY', 'until=finished'",
                 ));
@@ -60,14 +60,14 @@ fn measure(text: &str) -> Result<shardline_rebalancer::plan::Measure, OperationE
         "rows" => Ok(Measure::Rows),
         "bytes" => Ok(Measure::Bytes),
         "load" => Ok(Measure::Load),
-        _ => Err(OperationError::usage("by is slots, rows, bytes or load")),
+        _ => Err(OperationError::usage("by must be slots, rows, bytes or load")),
     }
 }
 
-/// `'max_mbps=50'`, `'lag_max_ms=1000'`, `'p99_max_ms=20'`, `'window=01:00-05:00'`.
+/// Parses `'max_mbps=50'`, `'lag_max_ms=1000'`, `'p99_max_ms=20'` and `'window=01:00-05:00'`.
 pub(super) fn throttle(words: &[String]) -> Result<ThrottleRequest, OperationError> {
     let mut request = ThrottleRequest::default();
-    let wrong = |word: &str| OperationError::usage(format!("{word:?} is not understood"));
+    let wrong = |word: &str| OperationError::usage(format!("invalid argument {word:?}"));
     for word in words {
         let limit = |value: &str| value.parse::<u32>().map(Some).map_err(|_| wrong(word));
         match word.split_once('=') {

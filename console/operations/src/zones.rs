@@ -1,4 +1,4 @@
-//! Zones: which machines and processes are in which, and all primaries brought into one.
+//! Zones: assigns hosts and processes to zones, and switches all primaries over to one zone.
 
 use crate::{
     Operations,
@@ -15,26 +15,26 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, net::IpAddr};
 
-/// The longest name of a zone.
+/// Maximum length of a zone name.
 const NAME_CHARS_MAX: usize = 32;
 
-/// Machines and processes that are meant.
+/// Hosts and processes to assign to a zone or remove from one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ZoneMembers {
-    /// `HOST` for a machine with all that runs there, `HOST:PORT` for one process, or a name as `s1-r1`.
+    /// Each is `HOST` (everything on that host), `HOST:PORT`, or a server name such as `s1-r1`.
     pub members: Vec<String>,
 }
 
-/// A zone, and who is there.
+/// A zone and its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ZoneView {
-    /// Its name; none for those that are in no zone.
+    /// Zone name; null for the entry that lists unassigned members.
     pub name: Option<String>,
-    /// Shards whose primary is there.
+    /// Shards whose primary is in the zone.
     pub primaries: Vec<String>,
-    /// Shards that have replicas there.
+    /// Shards that have replicas in the zone.
     pub replicas: Vec<String>,
     /// Addresses of proxies.
     pub proxies: Vec<String>,
@@ -42,37 +42,37 @@ pub struct ZoneView {
     pub meta_nodes: Vec<String>,
 }
 
-/// What came of bringing all primaries into a zone.
+/// The result of switching all primaries over to a zone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ZoneSwitched {
-    /// Shards whose primary is there now and was not before.
+    /// Shards that were switched over.
     pub switched: Vec<Switched>,
-    /// Shards whose primary is still elsewhere, and why.
+    /// Shards whose primary is still in another zone.
     pub left: Vec<LeftShard>,
 }
 
-/// A shard whose primary stays where it is.
+/// A shard that could not be switched over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct LeftShard {
-    /// Its name.
+    /// Shard name.
     pub shard: String,
-    /// Why.
+    /// Why the shard was not switched over.
     pub reason: String,
 }
 
-/// The name of a member's record.
+/// Resolves a member to the name of its record.
 fn member(catalog: &Catalog, text: &str) -> Result<String, OperationError> {
     let wrong = || {
-        OperationError::usage(format!("nothing here is called {text}"))
-            .hint("write HOST, HOST:PORT, or the name of a server as s1-r1")
+        OperationError::usage(format!("unknown host or server: {text}"))
+            .hint("use HOST, HOST:PORT or a server name such as s1-r1")
     };
     let servers = || {
         let shards = catalog.shards.values();
         shards.flat_map(|shard| std::iter::once(&shard.primary).chain(&shard.replicas))
     };
-    // A port alone would be a server's too.
+    // Exclude a bare port number, which would also match a server.
     let is_called =
         |address: &&ServerAddress| text.parse::<u16>().is_err() && is_called(address, text);
     if let Some(address) = servers().find(is_called) {
@@ -98,15 +98,15 @@ fn check_name(name: &str) -> Result<(), OperationError> {
     if !name.is_empty() && name.len() <= NAME_CHARS_MAX && name.chars().all(plain) {
         return Ok(());
     }
-    let message = format!("{name:?} is no name of a zone");
-    Err(OperationError::usage(message).hint("letters, digits, -, _ and ., 32 at most"))
+    let message = format!("invalid zone name {name:?}");
+    Err(OperationError::usage(message).hint("use 1 to 32 letters, digits, -, _ or ."))
 }
 
 impl Operations {
-    /// All zones with who is there; those that are in none come last.
+    /// Lists zones and their members; unassigned members come last.
     ///
     /// # Errors
-    /// The metadata service does not answer.
+    /// The metadata service is unreachable.
     pub async fn zones(&self) -> Result<Vec<ZoneView>, OperationError> {
         let mut zones = BTreeMap::<Option<String>, ZoneView>::new();
         fn at<'a>(
@@ -134,10 +134,10 @@ impl Operations {
         Ok(zones.into_values().chain(nowhere).collect())
     }
 
-    /// Says that these are in a zone.
+    /// Assigns members to a zone.
     ///
     /// # Errors
-    /// The name is none, or nothing is called so.
+    /// The zone name is invalid, or a member is unknown.
     pub async fn assign_zone(
         &self,
         zone: &str,
@@ -147,10 +147,10 @@ impl Operations {
         self.put_zone(members, Some(zone)).await
     }
 
-    /// Says that these are in no zone.
+    /// Removes members from their zone.
     ///
     /// # Errors
-    /// Nothing is called so.
+    /// A member is unknown.
     pub async fn release_zone(&self, members: &[String]) -> Result<Vec<ZoneView>, OperationError> {
         self.put_zone(members, None).await
     }
@@ -164,7 +164,7 @@ impl Operations {
         let names: Vec<String> =
             members.iter().map(|text| member(&catalog, text)).collect::<Result<_, _>>()?;
         if names.is_empty() {
-            return Err(OperationError::usage("no members are named"));
+            return Err(OperationError::usage("specify at least one member"));
         }
         for name in names {
             let known = catalog.records.get(ZONE).and_then(|zones| zones.get(&name));
@@ -180,23 +180,23 @@ impl Operations {
         self.zones().await
     }
 
-    /// Makes replicas of a zone the primaries of all shards that have one there, one shard after the other.
+    /// Promotes a replica in the zone for each shard that has one, one shard at a time.
     ///
     /// # Errors
-    /// There is no such zone, or this process watches over no servers. What a shard says against it is told
-    /// with the others.
+    /// No server is in the zone. Failures of individual shards are reported in the result instead.
     pub async fn switch_zone_over(&self, zone: &str) -> Result<ZoneSwitched, OperationError> {
         let catalog = self.control.catalog();
         let is_there =
             |address: &ServerAddress| catalog.zone_of(&address.host, address.port) == Some(zone);
         let shards = || catalog.shards.values();
         if !shards().any(|one| is_there(&one.primary) || one.replicas.iter().any(is_there)) {
-            return Err(OperationError::not_found("server in zone", zone)
-                .hint("shardline zone list shows who is where"));
+            return Err(
+                OperationError::not_found("server in zone", zone).hint("run `shardline zone list`")
+            );
         }
         let mut all = ZoneSwitched::default();
         for shard in shards().filter(|shard| !is_there(&shard.primary)) {
-            let mut reason = "it has no replica there".to_owned();
+            let mut reason = "the shard has no replica in this zone".to_owned();
             let mut done = None;
             for replica in shard.replicas.iter().filter(|replica| is_there(replica)) {
                 let request =

@@ -1,4 +1,4 @@
-//! `shardline user`, `role`, `token`, `console` and `whoami`.
+//! The `shardline user`, `role`, `token`, `console` and `whoami` commands.
 
 use super::{
     access_arguments::{
@@ -27,12 +27,12 @@ use shardline_api::{
 use shardline_operations::view::Listing;
 use std::io::{IsTerminal, Read};
 
-/// The variable that has a new password.
+/// Environment variable that supplies a new password.
 const NEW_PASSWORD: &str = "SHARDLINE_NEW_PASSWORD";
-/// The longest file with a password.
+/// Maximum number of bytes read for a password on standard input.
 const FILE_BYTES_MAX: u64 = 4_096;
 
-/// `shardline user`.
+/// Runs `shardline user`.
 pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
     match verb {
         UserVerb::List(api) => {
@@ -44,13 +44,13 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
         UserVerb::Remove(arguments) => {
             let name = &arguments.name;
             if arguments.consent.dry_run {
-                println!("would remove user {name} and the user's tokens");
+                println!("would remove user {name} and their tokens");
                 return Ok(());
             }
             consent::ask(&format!("remove user {name}"), name, arguments.consent)?;
             let path = format!("/api/v1/users/{}:remove", escaped(name));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            println!("✓ user {name} is gone");
+            println!("✓ user {name} removed");
             Ok(())
         }
     }
@@ -58,13 +58,15 @@ pub(super) async fn user(verb: &UserVerb) -> Result<(), Failure> {
 
 async fn add(arguments: &UserAddArguments) -> Result<(), Failure> {
     let password = password(&arguments.password)?.ok_or_else(|| {
-        Failure::new(Reason::Usage, "no password was given")
-            .hint(format!("give --password-file FILE, or the variable {NEW_PASSWORD}"))
+        Failure::new(Reason::Usage, "no password given")
+            .hint(format!("pass --password-file FILE or set {NEW_PASSWORD}"))
     })?;
     let (name, role) = (arguments.name.clone(), arguments.role.clone());
     let request = UserRequest { name, role, password };
     let user: UserView = client(&arguments.api)?.post("/api/v1/users", &request).await?;
-    shown(&user, arguments.api.output, || format!("✓ user {} is a {}", user.name, user.role))
+    shown(&user, arguments.api.output, || {
+        format!("✓ user {} created with role {}", user.name, user.role)
+    })
 }
 
 async fn update(arguments: &UserUpdateArguments) -> Result<(), Failure> {
@@ -76,23 +78,23 @@ async fn update(arguments: &UserUpdateArguments) -> Result<(), Failure> {
     let password = password(&arguments.password)?;
     let request = UserChange { role: arguments.role.clone(), password, disabled };
     if request == UserChange::default() {
-        return Err(Failure::new(Reason::Usage, "nothing is to be changed")
-            .hint("give --role, --password-file, --disable or --enable"));
+        return Err(Failure::new(Reason::Usage, "no changes specified")
+            .hint("pass --role, --password-file, --disable or --enable"));
     }
     let path = format!("/api/v1/users/{}:update", escaped(&arguments.name));
     let user: UserView = client(&arguments.api)?.post(&path, &request).await?;
     shown(&user, arguments.api.output, || users(std::slice::from_ref(&user)))
 }
 
-/// A password from a file, from the variable, or typed by a person.
+/// Reads a password from a file, standard input or the environment; `None` if none is given.
 fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
     let failed = |error: std::io::Error| {
-        Failure::new(Reason::Unavailable, format!("reading the password: {error}"))
+        Failure::new(Reason::Unavailable, format!("cannot read the password: {error}"))
     };
     let text = match &arguments.password_file {
         Some(path) if path.as_os_str() == "-" => {
             if std::io::stdin().is_terminal() {
-                eprintln!("Type the password, Enter, and Ctrl-D:");
+                eprintln!("Type the password, then press Enter and Ctrl-D:");
             }
             let mut text = String::new();
             std::io::stdin().take(FILE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
@@ -104,11 +106,11 @@ fn password(arguments: &PasswordArguments) -> Result<Option<String>, Failure> {
     Ok(text.map(|text| shardline_config::environment::password_in(&text).to_owned()))
 }
 
-/// `shardline role list`.
+/// Runs `shardline role list`.
 pub(super) async fn roles(api: &ApiArguments) -> Result<(), Failure> {
     let all: Listing<RoleView> = client(api)?.get("/api/v1/roles").await?;
     shown(&all, api.output, || {
-        let mut table = table(&["ROLE", "ALLOWS"]);
+        let mut table = table(&["ROLE", "SCOPES"]);
         for role in &all.items {
             table.add_row([role.name.clone(), role.scopes.join(" ")]);
         }
@@ -116,7 +118,7 @@ pub(super) async fn roles(api: &ApiArguments) -> Result<(), Failure> {
     })
 }
 
-/// `shardline token`.
+/// Runs `shardline token`.
 pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
     match verb {
         TokenVerb::List(api) => {
@@ -134,7 +136,7 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
             shown(&token, arguments.api.output, || {
                 let secret = token.secret.as_deref().unwrap_or("-");
                 format!(
-                    "✓ token {} of {}; its secret is shown this once:\n{secret}",
+                    "✓ token {} created for user {}; its secret is shown only once:\n{secret}",
                     token.id, token.user
                 )
             })
@@ -142,34 +144,38 @@ pub(super) async fn token(verb: &TokenVerb) -> Result<(), Failure> {
         TokenVerb::Revoke(arguments) => {
             let path = format!("/api/v1/tokens/{}:revoke", escaped(&arguments.id));
             let Empty {} = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            println!("✓ token {} has ended", arguments.id);
+            println!("✓ token {} revoked", arguments.id);
             Ok(())
         }
     }
 }
 
-/// `shardline console`.
+/// Runs `shardline console`.
 pub(super) async fn console(api: &ApiArguments) -> Result<(), Failure> {
     let client = client(api)?;
     let made: LinkView = client.post("/api/v1/login-links", &Empty {}).await?;
     shown(&made, api.output, || {
-        format!("{}/?login={}\nIt can be used once, within 15 minutes.", client.url(), made.link)
+        format!(
+            "{}/?login={}\nThis link works once and expires in 15 minutes.",
+            client.url(),
+            made.link
+        )
     })
 }
 
-/// `shardline whoami`.
+/// Runs `shardline whoami`.
 pub(super) async fn whoami(api: &ApiArguments) -> Result<(), Failure> {
     let session: Option<SessionInfo> = client(api)?.get("/api/v1/session").await?;
     let session = session.ok_or_else(|| {
-        Failure::new(Reason::Unavailable, "the API does not know who this is")
-            .hint("give a token: --token-file FILE, or the variable SHARDLINE_TOKEN")
+        Failure::new(Reason::Unavailable, "not authenticated to the API")
+            .hint("pass --token-file FILE or set SHARDLINE_TOKEN")
     })?;
     shown(&session, api.output, || {
         format!("{} · {} · {}", session.user, session.role, session.scopes.join(" "))
     })
 }
 
-/// Prints something in the form that is wanted.
+/// Prints `value` as JSON, or the result of `text` for table output.
 pub(super) fn shown(
     value: &impl serde::Serialize,
     output: Output,
@@ -184,7 +190,7 @@ pub(super) fn shown(
     }
 }
 
-/// A name as a part of a path.
+/// Percent-encodes a name for use in a URL.
 pub(super) fn escaped(name: &str) -> String {
     const RESERVED: &AsciiSet =
         &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -192,9 +198,9 @@ pub(super) fn escaped(name: &str) -> String {
 }
 
 fn users(users: &[UserView]) -> String {
-    let mut table = table(&["USER", "ROLE", "STATE", "SINCE"]);
+    let mut table = table(&["USER", "ROLE", "STATE", "CREATED"]);
     for user in users {
-        let state = if user.disabled { "kept out" } else { "may log in" };
+        let state = if user.disabled { "disabled" } else { "enabled" };
         let since = moment(user.created_unix_s);
         table.add_row([user.name.clone(), user.role.clone(), state.to_owned(), since]);
     }
@@ -202,14 +208,14 @@ fn users(users: &[UserView]) -> String {
 }
 
 fn tokens(tokens: &[TokenView]) -> String {
-    let mut table = table(&["TOKEN", "FOR", "USER", "ALLOWS", "UNTIL"]);
+    let mut table = table(&["TOKEN", "NAME", "USER", "SCOPES", "EXPIRES"]);
     for token in tokens {
         table.add_row([
             token.id.clone(),
             token.name.clone(),
             token.user.clone(),
             token.scopes.join(" "),
-            token.expires_unix_s.map_or_else(|| "it is revoked".to_owned(), moment),
+            token.expires_unix_s.map_or_else(|| "never".to_owned(), moment),
         ]);
     }
     table.to_string()

@@ -1,112 +1,112 @@
-//! What can be written on the command line about users, tokens and the log of what was done.
+//! Command-line arguments for users, roles, tokens and the audit log.
 
 use super::operator_arguments::{ApiArguments, ConsentArguments};
 use clap::{Args, Subcommand, builder::BoolishValueParser};
 use std::path::PathBuf;
 
-/// `shardline user`.
+/// Subcommands of `shardline user`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum UserVerb {
-    /// Show all users
+    /// List console and API users
     List(ApiArguments),
     /// Add a user
     Add(UserAddArguments),
-    /// Change a user's role or password, or keep a user out
+    /// Change a user's role or password, or disable or enable the user
     Update(UserUpdateArguments),
-    /// Remove a user, and the user's tokens
+    /// Remove a user and their tokens
     Remove(UserRemoveArguments),
 }
 
-/// Where a password comes from.
+/// Source of a new password.
 #[derive(Args, Clone, Debug, Default)]
 pub struct PasswordArguments {
-    /// File with the password; - reads it from standard input
+    /// Read the password from this file; use - for standard input
     #[arg(long, env = "SHARDLINE_PASSWORD_FILE", value_name = "FILE")]
     pub password_file: Option<PathBuf>,
 }
 
-/// `shardline user add`.
+/// Arguments of `shardline user add`.
 #[derive(Args, Clone, Debug)]
 pub struct UserAddArguments {
-    /// The name
+    /// User name
     #[arg(env = "SHARDLINE_USER_NAME")]
     pub name: String,
-    /// viewer, operator, dba, admin or auditor
+    /// Role: viewer, operator, dba, admin or auditor
     #[arg(long, env = "SHARDLINE_ROLE", value_name = "ROLE")]
     pub role: String,
-    /// The password.
+    /// The user's password.
     #[command(flatten)]
     pub password: PasswordArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline user update`.
+/// Arguments of `shardline user update`.
 #[derive(Args, Clone, Debug)]
 pub struct UserUpdateArguments {
-    /// The name
+    /// User name
     #[arg(env = "SHARDLINE_USER_NAME")]
     pub name: String,
-    /// Another role
+    /// New role: viewer, operator, dba, admin or auditor
     #[arg(long, env = "SHARDLINE_ROLE", value_name = "ROLE")]
     pub role: Option<String>,
-    /// Another password.
+    /// The new password.
     #[command(flatten)]
     pub password: PasswordArguments,
-    /// Keep the user out
+    /// Prevent the user from logging in
     #[arg(long, env = "SHARDLINE_DISABLE", value_parser = BoolishValueParser::new(), conflicts_with = "enable")]
     pub disable: bool,
-    /// Let the user in again
+    /// Allow a disabled user to log in again
     #[arg(long, env = "SHARDLINE_ENABLE", value_parser = BoolishValueParser::new())]
     pub enable: bool,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline user remove`.
+/// Arguments of `shardline user remove`.
 #[derive(Args, Clone, Debug)]
 pub struct UserRemoveArguments {
-    /// The name
+    /// User name
     #[arg(env = "SHARDLINE_USER_NAME")]
     pub name: String,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline role`.
+/// Subcommands of `shardline role`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RoleVerb {
-    /// Show roles, and what they allow
+    /// List roles and their scopes
     List(ApiArguments),
 }
 
-/// `shardline token`.
+/// Subcommands of `shardline token`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TokenVerb {
-    /// Show tokens
+    /// List API tokens
     List(ApiArguments),
-    /// Make a token; its secret is shown this once
+    /// Create an API token; its secret is shown only once
     Add(TokenAddArguments),
-    /// End a token
+    /// Revoke an API token
     Revoke(TokenRevokeArguments),
 }
 
-/// `shardline token add`.
+/// Arguments of `shardline token add`.
 #[derive(Args, Clone, Debug)]
 pub struct TokenAddArguments {
-    /// What it is for
+    /// Name that describes the token's purpose
     #[arg(env = "SHARDLINE_TOKEN_NAME")]
     pub name: String,
-    /// Whose it is [default: one's own]
+    /// User who owns the token [default: the current user]
     #[arg(long, env = "SHARDLINE_TOKEN_USER", value_name = "USER")]
     pub user: Option<String>,
-    /// What it allows: read, statements, operate, change, access, audit; separated by commas
+    /// Comma-separated scopes to grant: read, statements, operate, change, access, audit
     #[arg(
         long = "scope",
         env = "SHARDLINE_SCOPE",
@@ -115,58 +115,58 @@ pub struct TokenAddArguments {
         required = true
     )]
     pub scopes: Vec<String>,
-    /// How many days it lasts [default: until it is revoked]
+    /// Days until the token expires [default: never]
     #[arg(long, env = "SHARDLINE_DAYS", value_name = "N")]
     pub days: Option<u64>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline token revoke`.
+/// Arguments of `shardline token revoke`.
 #[derive(Args, Clone, Debug)]
 pub struct TokenRevokeArguments {
-    /// Its id
+    /// Token id
     #[arg(env = "SHARDLINE_TOKEN_ID")]
     pub id: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline audit`.
+/// Subcommands of `shardline audit`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum AuditVerb {
-    /// Show what was done, the newest first
+    /// List audit log entries, newest first
     List(AuditListArguments),
-    /// Check that no line was changed, taken out or put in: of the cluster, or of a file
+    /// Check that no entry was changed, removed or inserted, in the cluster's log or a file
     Verify(AuditVerifyArguments),
 }
 
-/// `shardline audit list`.
+/// Arguments of `shardline audit list`.
 #[derive(Args, Clone, Debug)]
 pub struct AuditListArguments {
-    /// How many lines
+    /// Maximum number of entries to show
     #[arg(long, env = "SHARDLINE_LIMIT", value_name = "N", default_value = "50")]
     pub limit: u64,
-    /// Only what this user did
+    /// Show only entries by this user
     #[arg(long = "by", env = "SHARDLINE_AUDIT_USER", value_name = "USER")]
     pub user: Option<String>,
-    /// Only this operation
+    /// Show only entries for this operation
     #[arg(long, env = "SHARDLINE_OPERATION", value_name = "OPERATION")]
     pub operation: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline audit verify`.
+/// Arguments of `shardline audit verify`.
 #[derive(Args, Clone, Debug)]
 pub struct AuditVerifyArguments {
-    /// What `audit list -o json` has printed; several prints of one log may follow one another
+    /// Verify this saved output of `audit list -o json`; several outputs may be concatenated
     #[arg(long, env = "SHARDLINE_FILE", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

@@ -1,4 +1,4 @@
-//! `shardline alarm`.
+//! The `shardline alarm` command.
 
 use super::{
     access::{escaped, shown},
@@ -20,7 +20,6 @@ use shardline_operations::{
     view::Listing,
 };
 
-/// Runs one verb.
 pub(super) async fn run(verb: &AlarmVerb) -> Result<(), Failure> {
     match verb {
         AlarmVerb::List(arguments) => list(arguments).await,
@@ -48,7 +47,8 @@ async fn list(arguments: &AlarmListArguments) -> Result<(), Failure> {
         if all.items.is_empty() {
             return "No alarms".to_owned();
         }
-        let header = ["ALARM", "LEVEL", "SINCE", "UNTIL", "WHAT", "WHERE", "EVIDENCE", "OWNER"];
+        let header =
+            ["ALARM", "LEVEL", "RAISED", "RESOLVED", "TITLE", "SUBJECT", "EVIDENCE", "OWNER"];
         let mut table = table(&header);
         for one in &all.items {
             let silenced = if one.silenced { " (silenced)" } else { "" };
@@ -72,12 +72,7 @@ async fn acknowledge(arguments: &AckArguments) -> Result<(), Failure> {
     let path = format!("/api/v1/alarms/{}:ack", arguments.id);
     let alarm: Alarm = client(&arguments.api)?.post(&path, &request).await?;
     shown(&alarm, arguments.api.output, || {
-        format!(
-            "✓ {} looks after alarm {}: {}",
-            or_dash(alarm.owner.as_ref()),
-            alarm.id,
-            alarm.title
-        )
+        format!("✓ {} now owns alarm {}: {}", or_dash(alarm.owner.as_ref()), alarm.id, alarm.title)
     })
 }
 
@@ -86,7 +81,7 @@ async fn silence(verb: &SilenceVerb) -> Result<(), Failure> {
         SilenceVerb::List(api) => {
             let all: Listing<Silence> = client(api)?.get("/api/v1/silences").await?;
             shown(&all, api.output, || {
-                let mut table = table(&["SILENCE", "RULE", "WHERE", "UNTIL", "BY", "WHY"]);
+                let mut table = table(&["SILENCE", "RULE", "SUBJECT", "UNTIL", "BY", "NOTE"]);
                 for one in &all.items {
                     table.add_row([
                         one.id.to_string(),
@@ -109,19 +104,19 @@ async fn silence(verb: &SilenceVerb) -> Result<(), Failure> {
             };
             let made: Silence = client(&arguments.api)?.post("/api/v1/silences", &request).await?;
             shown(&made, arguments.api.output, || {
-                format!("✓ silence {} until {}", made.id, moment(made.until_unix_s))
+                format!("✓ silence {} added; it expires at {}", made.id, moment(made.until_unix_s))
             })
         }
         SilenceVerb::End(arguments) => {
             let path = format!("/api/v1/silences/{}:end", arguments.id);
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || format!("✓ silence {} is over", arguments.id))
+            shown(&done, arguments.api.output, || format!("✓ silence {} ended", arguments.id))
         }
     }
 }
 
 fn rules(all: &[RuleView]) -> String {
-    let mut table = table(&["RULE", "ON", "LEVEL", "FROM", "FOR", "CHANGED", "WHAT"]);
+    let mut table = table(&["RULE", "ON", "LEVEL", "THRESHOLD", "DURATION", "MODIFIED", "TITLE"]);
     for one in all {
         let limit = match one.limit {
             0 => "-".to_owned(),
@@ -158,7 +153,7 @@ async fn receiver(verb: &ReceiverVerb) -> Result<(), Failure> {
         ReceiverVerb::List(api) => {
             let all: Listing<Receiver> = client(api)?.get("/api/v1/alarm-receivers").await?;
             shown(&all, api.output, || {
-                let mut table = table(&["RECEIVER", "READS", "ADDRESS"]);
+                let mut table = table(&["RECEIVER", "FORMAT", "ADDRESS"]);
                 for one in &all.items {
                     let form = format!("{:?}", one.form).to_lowercase();
                     table.add_row([&one.name, &form, &one.url]);
@@ -170,12 +165,14 @@ async fn receiver(verb: &ReceiverVerb) -> Result<(), Failure> {
         ReceiverVerb::Remove(arguments) => {
             let path = format!("/api/v1/alarm-receivers/{}:remove", escaped(&arguments.name));
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || format!("✓ {} is told nothing", arguments.name))
+            shown(&done, arguments.api.output, || format!("✓ receiver {} removed", arguments.name))
         }
         ReceiverVerb::Test(arguments) => {
             let path = format!("/api/v1/alarm-receivers/{}:test", escaped(&arguments.name));
             let done: Empty = client(&arguments.api)?.post(&path, &Empty {}).await?;
-            shown(&done, arguments.api.output, || format!("✓ {} was told", arguments.name))
+            shown(&done, arguments.api.output, || {
+                format!("✓ test alert sent to {}", arguments.name)
+            })
         }
     }
 }
@@ -206,9 +203,6 @@ async fn set_receiver(arguments: &ReceiverArguments) -> Result<(), Failure> {
     let path = "/api/v1/alarm-receivers";
     let set: Receiver = client(&arguments.api)?.post(path, &receiver).await?;
     shown(&set, arguments.api.output, || {
-        format!(
-            "✓ {} is told of alarms; next: shardline alarm receiver test {}",
-            set.name, set.name
-        )
+        format!("✓ receiver {} saved; next: shardline alarm receiver test {}", set.name, set.name)
     })
 }

@@ -1,205 +1,205 @@
-//! What can be written on the command line about alarms.
+//! Command-line arguments for alarms.
 
 use super::{inspect_arguments::LanguageArgument, operator_arguments::ApiArguments};
 use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
 use shardline_monitor::inspection::Level;
 
-/// `shardline alarm`.
+/// Subcommands of `shardline alarm`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum AlarmVerb {
-    /// Show alarms
+    /// List active alarms
     List(AlarmListArguments),
-    /// Note who looks after an alarm
+    /// Acknowledge an alarm and record its owner
     Ack(AckArguments),
-    /// Tell nobody of some alarms for a while
+    /// Manage silences, which suppress alarm notifications temporarily
     #[command(subcommand)]
     Silence(SilenceVerb),
-    /// What there are alarms of
+    /// Manage alarm rules
     #[command(subcommand)]
     Rule(RuleVerb),
-    /// Who is told of alarms
+    /// Manage the receivers of alarm notifications
     #[command(subcommand)]
     Receiver(ReceiverVerb),
 }
 
-/// `shardline alarm list`.
+/// Arguments of `shardline alarm list`.
 #[derive(Args, Clone, Debug)]
 pub struct AlarmListArguments {
-    /// Those that are over too
+    /// Include resolved alarms
     #[arg(long, env = "SHARDLINE_ALL", value_parser = BoolishValueParser::new())]
     pub all: bool,
-    /// en or zh
+    /// Output language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm ack`.
+/// Arguments of `shardline alarm ack`.
 #[derive(Args, Clone, Debug)]
 pub struct AckArguments {
-    /// Its number
+    /// Alarm id
     #[arg(env = "SHARDLINE_ALARM")]
     pub id: u64,
-    /// Who looks after it [default: whoever asks]
+    /// Owner of the alarm [default: the current user]
     #[arg(long, env = "SHARDLINE_OWNER", value_name = "NAME")]
     pub owner: Option<String>,
-    /// What there is to say
+    /// Note to attach to the alarm
     #[arg(long, env = "SHARDLINE_NOTE", value_name = "TEXT")]
     pub note: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm silence`.
+/// Subcommands of `shardline alarm silence`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SilenceVerb {
-    /// Show silences
+    /// List silences
     List(ApiArguments),
-    /// Begin one
+    /// Add a silence
     Add(SilenceArguments),
-    /// End one
+    /// End a silence
     End(SilenceIdArguments),
 }
 
-/// `shardline alarm silence add`.
+/// Arguments of `shardline alarm silence add`.
 #[derive(Args, Clone, Debug)]
 pub struct SilenceArguments {
-    /// Alarms of this rule alone
+    /// Silence only alarms raised by this rule
     #[arg(long, env = "SHARDLINE_RULE", value_name = "RULE")]
     pub rule: Option<String>,
-    /// Alarms about what has this in its name alone
+    /// Silence only alarms whose subject contains this text
     #[arg(long, env = "SHARDLINE_SUBJECT", value_name = "TEXT")]
     pub subject: Option<String>,
-    /// For how long
+    /// Duration of the silence in minutes
     #[arg(long, env = "SHARDLINE_MINUTES", value_name = "N", default_value = "60")]
     pub minutes: u64,
-    /// Why
+    /// Reason for the silence
     #[arg(long, env = "SHARDLINE_NOTE", value_name = "TEXT")]
     pub note: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm silence end`.
+/// Arguments of `shardline alarm silence end`.
 #[derive(Args, Clone, Debug)]
 pub struct SilenceIdArguments {
-    /// Its number
+    /// Silence id
     #[arg(env = "SHARDLINE_SILENCE")]
     pub id: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm rule`.
+/// Subcommands of `shardline alarm rule`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RuleVerb {
-    /// Show the rules
+    /// List alarm rules
     List(ChosenLanguageArguments),
-    /// Change a rule; without a flag it is as it was at first
+    /// Change an alarm rule; with no options, reset it to its defaults
     Set(RuleArguments),
 }
 
-/// A language and a cluster.
+/// Arguments of commands that take only a language and the connection options.
 #[derive(Args, Clone, Debug)]
 pub struct ChosenLanguageArguments {
-    /// en or zh
+    /// Output language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm rule set`.
+/// Arguments of `shardline alarm rule set`.
 #[derive(Args, Clone, Debug)]
 pub struct RuleArguments {
-    /// The rule
+    /// Rule id
     #[arg(env = "SHARDLINE_RULE")]
     pub id: String,
-    /// true or false: whether it is on
+    /// Enable or disable the rule: true or false
     #[arg(long, env = "SHARDLINE_ENABLED", value_name = "BOOL")]
     pub enabled: Option<bool>,
-    /// high, medium or low
+    /// Severity: high, medium or low
     #[arg(long, env = "SHARDLINE_LEVEL", value_name = "LEVEL")]
     pub level: Option<Level>,
-    /// From where on it is too much
+    /// Threshold, in the unit shown by `alarm rule list`
     #[arg(long, env = "SHARDLINE_LIMIT", value_name = "N")]
     pub limit: Option<u64>,
-    /// For how many seconds it must be so
+    /// Seconds for which the condition must hold before the alarm is raised
     #[arg(long, env = "SHARDLINE_FOR_S", value_name = "SECONDS")]
     pub for_s: Option<u64>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline alarm receiver`.
+/// Subcommands of `shardline alarm receiver`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ReceiverVerb {
-    /// Show who is told
+    /// List receivers
     List(ApiArguments),
-    /// Add or change one
+    /// Add or update a receiver
     Set(ReceiverArguments),
-    /// Take one away
+    /// Remove a receiver
     Remove(ReceiverNameArguments),
-    /// Tell one of an alarm that is none
+    /// Send a test alert to a receiver
     Test(ReceiverNameArguments),
 }
 
-/// What a receiver reads.
+/// Message format of a receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum FormArgument {
-    /// The alarm as JSON.
+    /// The alarm as a JSON document.
     Json,
-    /// A robot of DingTalk.
+    /// A DingTalk bot message.
     Dingtalk,
-    /// A robot of WeCom.
+    /// A WeCom bot message.
     Wecom,
-    /// A robot of Feishu.
+    /// A Feishu bot message.
     Feishu,
 }
 
-/// `shardline alarm receiver set`.
+/// Arguments of `shardline alarm receiver set`.
 #[derive(Args, Clone, Debug)]
 pub struct ReceiverArguments {
-    /// What it is called here
+    /// Receiver name
     #[arg(env = "SHARDLINE_RECEIVER")]
     pub name: String,
-    /// Its address: https://HOST/PATH, or a server for e-mail: smtps://USER:PASSWORD@HOST
+    /// Webhook URL (`https://HOST/PATH`) or mail server URL (`smtps://USER:PASSWORD@HOST`)
     #[arg(long, env = "SHARDLINE_URL", hide_env_values = true, value_name = "URL")]
     pub url: String,
-    /// The signing secret of a DingTalk or Feishu robot
+    /// Signing secret of a DingTalk or Feishu bot
     #[arg(long, env = "SHARDLINE_SECRET", hide_env_values = true, value_name = "SECRET")]
     pub secret: Option<String>,
-    /// Whom an e-mail goes to: dba@example.com, several with commas
+    /// Comma-separated email recipients, such as dba@example.com
     #[arg(long, env = "SHARDLINE_TO", value_name = "ADDRESS")]
     pub to: Option<String>,
-    /// Who writes it [default: the first of them]
+    /// Email sender [default: the first recipient]
     #[arg(long, env = "SHARDLINE_FROM", value_name = "ADDRESS")]
     pub from: Option<String>,
-    /// What it reads
-    #[arg(long, env = "SHARDLINE_FORM", value_name = "FORM", default_value = "json")]
+    /// Message format
+    #[arg(long, env = "SHARDLINE_FORM", value_name = "FORMAT", default_value = "json")]
     pub form: FormArgument,
-    /// en or zh
+    /// Notification language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// A receiver of alarms.
+/// Arguments of commands that act on one alarm receiver.
 #[derive(Args, Clone, Debug)]
 pub struct ReceiverNameArguments {
-    /// Its name
+    /// Receiver name
     #[arg(env = "SHARDLINE_RECEIVER")]
     pub name: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

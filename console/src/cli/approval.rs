@@ -1,4 +1,4 @@
-//! `shardline approval`.
+//! The `shardline approval` command.
 
 use super::{
     access::shown,
@@ -13,7 +13,6 @@ use shardline_operations::{
     view::Listing,
 };
 
-/// Runs one verb.
 pub(super) async fn run(verb: &ApprovalVerb) -> Result<(), Failure> {
     const PATH: &str = "/api/v1/approvals";
     let (arguments, answer) = match verb {
@@ -38,13 +37,14 @@ async fn policy(arguments: &PolicyArguments) -> Result<(), Failure> {
         None => client.get(PATH).await?,
     };
     shown(&policy, arguments.api.output, || match policy.required {
-        true => "Changes need two people".to_owned(),
-        false => "One person is enough for changes".to_owned(),
+        true => "Two-person approval is enabled".to_owned(),
+        false => "Two-person approval is disabled".to_owned(),
     })
 }
 
 fn list(all: &[Approval]) -> String {
-    let mut table = table(&["APPROVAL", "WHEN", "WHO ASKS", "WHAT", "TO WHAT", "STATE", "DETAIL"]);
+    let mut table =
+        table(&["APPROVAL", "REQUESTED", "REQUESTER", "OPERATION", "TARGET", "STATE", "DETAIL"]);
     for one in all {
         let state = match &one.by {
             Some(by) => format!("{} by {by}", state(one)),
@@ -63,7 +63,7 @@ fn list(all: &[Approval]) -> String {
     table.to_string()
 }
 
-/// The state as the API writes it.
+/// Returns the approval's state as the API spells it.
 fn state(one: &Approval) -> String {
     format!("{:?}", one.state).to_ascii_lowercase()
 }

@@ -1,39 +1,39 @@
-//! What can be written on the command line about changes that need two people.
+//! Command-line arguments for two-person approval.
 
 use super::operator_arguments::ApiArguments;
 use clap::{Args, Subcommand};
 
-/// `shardline approval`.
+/// Subcommands of `shardline approval`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ApprovalVerb {
-    /// Show changes that were asked for
+    /// List approval requests
     List(ApiArguments),
-    /// Let somebody else's change be done once
+    /// Approve another user's change, which may then run once
     Approve(ApprovalArguments),
-    /// Refuse somebody else's change
+    /// Reject another user's change
     Refuse(ApprovalArguments),
-    /// Say whether changes need two people, or change that
+    /// Show or set whether changes require two-person approval
     Policy(PolicyArguments),
 }
 
-/// `shardline approval approve` and `refuse`.
+/// Arguments of `shardline approval approve` and `refuse`.
 #[derive(Args, Clone, Debug)]
 pub struct ApprovalArguments {
-    /// Its number
+    /// Approval request id
     #[arg(env = "SHARDLINE_APPROVAL")]
     pub id: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline approval policy`.
+/// Arguments of `shardline approval policy`.
 #[derive(Args, Clone, Debug)]
 pub struct PolicyArguments {
-    /// Whether changes need two people from now on
+    /// Enable or disable two-person approval; omit to show the current setting
     #[arg(long, env = "SHARDLINE_REQUIRED", value_name = "true|false")]
     pub required: Option<bool>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

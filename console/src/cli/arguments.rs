@@ -1,4 +1,4 @@
-//! What can be written on the command line.
+//! Top-level command-line arguments, and those of the commands that run processes.
 
 use super::{
     access_arguments::{AuditVerb, RoleVerb, TokenVerb, UserVerb},
@@ -24,135 +24,135 @@ use shardline_base::LogFormat;
 use shardline_meta_client::TlsFiles;
 use std::{net::SocketAddr, path::PathBuf};
 
-/// Shardline makes many MariaDB or MySQL servers look like one.
+/// A sharding proxy for MariaDB and MySQL.
 #[derive(Debug, Parser)]
 #[command(name = "shardline", version, about, max_term_width = 100)]
 pub struct Cli {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub verb: Verb,
 }
 
-/// The verbs.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Run a whole cluster on this machine: servers, metadata service and proxy
+    /// Run a complete cluster on this machine: database servers, metadata service and proxy
     Up(UpArguments),
-    /// Stop the cluster of a folder; its data stays
+    /// Stop a local cluster and keep its data
     Down(DownArguments),
-    /// Show shards, metadata nodes and proxies
+    /// Show the status of shards, metadata nodes and proxies
     Status(StatusArguments),
     /// Open an SQL prompt on a cluster, or run one statement
     Sql(SqlArguments),
-    /// Run one metadata node
+    /// Run a metadata node
     Meta(MetaArguments),
-    /// Run one proxy
+    /// Run a proxy
     Proxy(ProxyArguments),
-    /// Shards: add, drain, remove
+    /// Manage shards, their replicas and failover
     #[command(subcommand)]
     Shard(ShardVerb),
-    /// Zones: machines that may fail together, such as a data centre's
+    /// Manage zones: groups of machines that may fail together, such as a data center
     #[command(subcommand)]
     Zone(ZoneVerb),
-    /// Move data between shards while it is in use
+    /// Move data between shards online
     #[command(subcommand)]
     Rebalance(RebalanceVerb),
-    /// Long work of the cluster
+    /// Manage long-running cluster jobs
     #[command(subcommand)]
     Job(JobVerbArguments),
-    /// Backups: one moment of all shards
+    /// Manage consistent backups of all shards
     #[command(subcommand)]
     Backup(BackupVerb),
-    /// Bring a backup back, onto any number of shards
+    /// Restore a backup onto any number of shards
     #[command(subcommand)]
     Restore(RestoreVerb),
-    /// The cluster as it is now: servers, proxies, rates, events
+    /// Monitor, deploy and upgrade the cluster
     #[command(subcommand)]
     Cluster(ClusterVerb),
-    /// Change data capture: changes of rows as they happen
+    /// Show where to read row changes for change data capture (CDC)
     #[command(subcommand)]
     Cdc(StreamVerb),
-    /// Databases
+    /// List databases
     #[command(subcommand)]
     Database(DatabaseVerb),
-    /// Tables: how they are spread, and how much of them is where
+    /// Show how tables are sharded and their size per shard
     #[command(subcommand)]
     Table(TableVerb),
-    /// Sessions of clients
+    /// List and kill client sessions
     #[command(subcommand)]
     Session(SessionVerb),
-    /// Transactions over several shards
+    /// List distributed transactions
     #[command(subcommand)]
     Txn(TransactionVerb),
-    /// Say what would be done with a statement, without running it
+    /// Show the execution plan of a statement without running it
     Explain(ExplainArguments),
-    /// What statements cost
+    /// Show statement statistics and slow statements
     #[command(subcommand)]
     SqlStats(StatisticsVerb),
-    /// What somebody must know of now: alarms, their rules, and who is told
+    /// Manage active alarms, alarm rules and receivers
     #[command(subcommand)]
     Alarm(AlarmVerb),
-    /// Look for what is not as it should be, and for what mends it
+    /// Run health checks and suggest fixes
     #[command(subcommand)]
     Inspect(InspectVerb),
-    /// Show what would be done for a cluster.yaml, and what it costs
+    /// Show the changes needed to match a cluster.yaml, and their cost
     Plan(ConfigPlanArguments),
-    /// Do what a cluster.yaml or a plan of it wants
+    /// Apply a cluster.yaml or a saved plan
     Apply(ApplyArguments),
-    /// Show how the cluster differs from a cluster.yaml, or from what was applied last; 2 when it does
+    /// Compare the cluster with a cluster.yaml or the last applied one; exit 2 if they differ
     Diff(DiffArguments),
-    /// Print the cluster as a cluster.yaml
+    /// Print the cluster's configuration as a cluster.yaml
     Export(ApiArguments),
-    /// Versions of the configuration, and the way back to them
+    /// Show the configuration history and roll back to an earlier version
     #[command(subcommand)]
     Config(ConfigVerb),
-    /// Users of the console and the API
+    /// Manage users of the web console and API
     #[command(subcommand)]
     User(UserVerb),
-    /// Roles, and what they allow
+    /// List roles and their scopes
     #[command(subcommand)]
     Role(RoleVerb),
-    /// Tokens for programs
+    /// Manage API tokens
     #[command(subcommand)]
     Token(TokenVerb),
-    /// Two people for a change, where the cluster wants that
+    /// Manage two-person approval of changes, if enabled
     #[command(subcommand)]
     Approval(ApprovalVerb),
-    /// What was done with the cluster, and by whom
+    /// List and verify the audit log
     #[command(subcommand)]
     Audit(AuditVerb),
-    /// Print a link that opens the web console, logged in
+    /// Print a one-time login link for the web console
     Console(ApiArguments),
-    /// Say who one is for the API, and what one may do
+    /// Show your API identity and permissions
     Whoami(ApiArguments),
-    /// Ask the API for anything, and print what it answers
+    /// Send a request to the HTTP API and print the response
     Api(CallArguments),
-    /// What `cluster deploy` asks a host, by this program there
+    /// Run a deployment step on this host (used internally by `cluster deploy`)
     #[command(subcommand, hide = true)]
     Host(HostVerb),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completion(CompletionArguments),
-    /// Write the manual pages into a folder
+    /// Write the man pages to a directory
     Manual(ManualArguments),
     /// Print the version
     Version,
 }
 
-/// Where a local cluster lives.
+/// Location of a local cluster.
 #[derive(Args, Clone, Debug)]
 pub struct DirArguments {
-    /// The cluster's folder
+    /// Directory of the local cluster
     #[arg(long, env = "SHARDLINE_DIR", default_value = ".shardline", value_name = "DIR")]
     pub dir: PathBuf,
 }
 
-/// How a process logs.
+/// Logging options of a long-running process.
 #[derive(Args, Clone, Debug)]
 pub struct LogArguments {
-    /// Log lines as text or json
+    /// Log format: text or json
     #[arg(long, env = "SHARDLINE_LOG_FORMAT", default_value = "text", value_name = "FORMAT")]
     pub log_format: LogFormat,
-    /// What is logged: a level, or directives such as info,openraft=debug
+    /// Log filter: a level, or directives such as info,openraft=debug
     #[arg(
         long,
         env = "SHARDLINE_LOG",
@@ -162,28 +162,29 @@ pub struct LogArguments {
     pub log: String,
 }
 
-/// `shardline up`.
+/// Arguments of `shardline up`.
 #[derive(Args, Clone, Debug)]
 pub struct UpArguments {
-    /// Where the cluster lives.
+    /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
-    /// How many shards a new cluster gets [default: 3]
+    /// Number of shards in a new cluster [default: 3]
     #[arg(long, env = "SHARDLINE_SHARDS", value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub shards: Option<u32>,
-    /// How many replicas each shard of a new cluster gets [default: 0]
+    /// Number of replicas per shard in a new cluster [default: 0]
     #[arg(long, env = "SHARDLINE_REPLICAS", value_name = "N", value_parser = clap::value_parser!(u32).range(0..=4))]
     pub replicas: Option<u32>,
-    /// How many more servers a new cluster gets to which statements over several shards bring their rows [default: 1]
+    /// Number of extra compute nodes for cross-shard statements in a new cluster [default: 1]
     #[arg(long, env = "SHARDLINE_COMPUTE", value_name = "N", value_parser = clap::value_parser!(u32).range(0..=8))]
     pub compute: Option<u32>,
-    /// Port for MySQL clients [default: 4306, or the next free one]
+    /// Port for MySQL clients [default: 4306, or the next free port]
     #[arg(long, env = "SHARDLINE_SQL_PORT", value_name = "PORT")]
     pub sql_port: Option<u16>,
-    /// Port for health checks and metrics [default: 4380, or the next free one]
+    /// Port for the web console, HTTP API, health checks and metrics [default: 4380, or the next
+    /// free port]
     #[arg(long, env = "SHARDLINE_CONSOLE_PORT", value_name = "PORT")]
     pub console_port: Option<u16>,
-    /// First port for the metadata nodes and servers of a new cluster [default: 4390 and 4311]
+    /// First port for a new cluster's metadata nodes and database servers [default: 4390 and 4311]
     #[arg(
         long,
         env = "SHARDLINE_FIRST_PORT",
@@ -191,120 +192,120 @@ pub struct UpArguments {
         value_parser = clap::value_parser!(u16).range(1_024..=60_000)
     )]
     pub first_port: Option<u16>,
-    /// Load a small bank to play with
+    /// Load a small sample banking database
     #[arg(long, env = "SHARDLINE_DEMO", value_parser = BoolishValueParser::new())]
     pub demo: bool,
-    /// With --demo: keep a light load running
+    /// Run a light, continuous workload on the sample database (requires --demo)
     #[arg(long, env = "SHARDLINE_LOAD", value_parser = BoolishValueParser::new(), requires = "demo")]
     pub load: bool,
-    /// Return when the cluster is ready; it goes on in the background
+    /// Run the cluster in the background and return once it is ready
     #[arg(long, env = "SHARDLINE_DETACH", value_parser = BoolishValueParser::new())]
     pub detach: bool,
-    /// Declares shards, databases, tables, users and limits
+    /// Read shards, databases, tables, users and limits from this cluster.yaml
     #[arg(long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Begin as another cluster was: the folder of its archive
-    #[arg(long, env = "SHARDLINE_ARCHIVE", value_name = "FOLDER", conflicts_with_all = ["shards", "replicas", "demo"])]
+    /// Create the cluster by point-in-time recovery from this archive directory
+    #[arg(long, env = "SHARDLINE_ARCHIVE", value_name = "DIR", conflicts_with_all = ["shards", "replicas", "demo"])]
     pub archive: Option<PathBuf>,
-    /// With --archive: when that was, in UTC, as 2026-11-21 14:05:00 [default: the last moment]
-    #[arg(long, env = "SHARDLINE_AT", value_name = "MOMENT", requires = "archive")]
+    /// Recovery time for --archive, in UTC, such as "2026-11-21 14:05:00" [default: the latest]
+    #[arg(long, env = "SHARDLINE_AT", value_name = "TIME", requires = "archive")]
     pub at: Option<String>,
-    /// How many metadata nodes a new cluster gets: 1 or 3
+    /// Number of metadata nodes in a new cluster: 1 or 3
     #[arg(long, env = "SHARDLINE_META_NODES", value_name = "N", default_value = "1", value_parser = clap::value_parser!(u8).range(1..=3))]
     pub meta_nodes: u8,
-    /// The server program [default: the first mariadbd or mysqld found]
+    /// Database server binary [default: the first mariadbd or mysqld found]
     #[arg(long, env = "SHARDLINE_MARIADBD", value_name = "FILE")]
     pub mariadbd: Option<PathBuf>,
-    /// Folders searched for server programs, separated by colons [default: PATH and the usual ones]
-    #[arg(long, env = "SHARDLINE_SEARCH_PATH", value_name = "FOLDERS")]
+    /// Colon-separated directories to search for server binaries [default: PATH and standard ones]
+    #[arg(long, env = "SHARDLINE_SEARCH_PATH", value_name = "DIRS")]
     pub search_path: Option<String>,
-    /// Logs.
+    /// Logging options.
     #[command(flatten)]
     pub log: LogArguments,
-    /// Set by `--detach` for the process in the background.
+    /// Set by `--detach` on the background process.
     #[arg(long, hide = true, env = "SHARDLINE_IN_BACKGROUND", value_parser = BoolishValueParser::new())]
     pub in_background: bool,
 }
 
-/// `shardline down`.
+/// Arguments of `shardline down`.
 #[derive(Args, Clone, Debug)]
 pub struct DownArguments {
-    /// Where the cluster lives.
+    /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
-    /// Remove the data too
+    /// Also delete the cluster's data
     #[arg(long, env = "SHARDLINE_PURGE", value_parser = BoolishValueParser::new())]
     pub purge: bool,
 }
 
-/// The form of what a command prints.
+/// Output format of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For programs; stable.
+    /// Stable, machine-readable JSON.
     Json,
 }
 
-/// `shardline status`.
+/// Arguments of `shardline status`.
 #[derive(Args, Clone, Debug)]
 pub struct StatusArguments {
-    /// Where the cluster lives.
+    /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
-    /// Metadata nodes of a cluster that is not local: HOST:PORT, separated by commas
+    /// Comma-separated metadata nodes of a remote cluster, each as HOST:PORT
     #[arg(long, env = "SHARDLINE_META", value_name = "ADDRESSES", value_delimiter = ',')]
     pub meta: Vec<String>,
-    /// How to print it
-    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORMAT")]
     pub output: Output,
-    /// Mutual TLS towards the metadata service.
+    /// Mutual TLS options for connecting to the metadata service.
     #[command(flatten)]
     pub tls: MetaTlsArguments,
 }
 
-/// `shardline sql`.
+/// Arguments of `shardline sql`.
 #[derive(Args, Clone, Debug)]
 pub struct SqlArguments {
-    /// Where the cluster lives.
+    /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
-    /// The host of a proxy that is not local
+    /// Host of a remote proxy
     #[arg(long, env = "SHARDLINE_HOST", value_name = "HOST")]
     pub host: Option<String>,
-    /// The proxy's port [default: the local cluster's]
+    /// SQL port of the proxy [default: that of the local cluster]
     #[arg(long, env = "SHARDLINE_SQL_PORT", value_name = "PORT")]
     pub port: Option<u16>,
     /// User name
     #[arg(short, long, env = "SHARDLINE_USER", default_value = "root", value_name = "NAME")]
     pub user: String,
-    /// The password; best given by its variable
+    /// Password; prefer the environment variable to this option
     #[arg(long, env = "SHARDLINE_PASSWORD", hide_env_values = true, value_name = "PASSWORD")]
     pub password: Option<String>,
-    /// Run this and end
+    /// Run this statement and exit
     #[arg(short, long, env = "SHARDLINE_EXECUTE", value_name = "STATEMENT")]
     pub execute: Option<String>,
-    /// The default database
+    /// Default database
     #[arg(env = "SHARDLINE_DATABASE")]
     pub database: Option<String>,
 }
 
-/// Certificates for the metadata service's port; all three or none.
+/// Mutual TLS files for the metadata service's port. Either all three are given, or none.
 #[derive(Args, Clone, Debug, Default)]
 pub struct MetaTlsArguments {
-    /// Certificates of the authority that nodes and clients are signed by (PEM)
+    /// CA certificates that sign the certificates of metadata nodes and their clients (PEM)
     #[arg(long, env = "SHARDLINE_META_TLS_CA", value_name = "FILE", requires_all = ["meta_tls_cert", "meta_tls_key"])]
     pub meta_tls_ca: Option<PathBuf>,
-    /// This process's certificate (PEM)
+    /// Certificate of this process (PEM)
     #[arg(long, env = "SHARDLINE_META_TLS_CERT", value_name = "FILE", requires = "meta_tls_ca")]
     pub meta_tls_cert: Option<PathBuf>,
-    /// The certificate's key (PEM)
+    /// Private key of the certificate (PEM)
     #[arg(long, env = "SHARDLINE_META_TLS_KEY", value_name = "FILE", requires = "meta_tls_ca")]
     pub meta_tls_key: Option<PathBuf>,
 }
 
 impl MetaTlsArguments {
-    /// The files, when given.
+    /// Returns the TLS files, or `None` if they were not given.
     pub fn files(&self) -> Option<TlsFiles> {
         let (authority, certificate, key) =
             (self.meta_tls_ca.clone()?, self.meta_tls_cert.clone()?, self.meta_tls_key.clone()?);
@@ -312,22 +313,23 @@ impl MetaTlsArguments {
     }
 }
 
-/// The HTTP port of a process.
+/// Options for a process's HTTP port.
 #[derive(Args, Clone, Debug, Default)]
 pub struct AdminArguments {
-    /// Where health checks, metrics and the API are served; beyond the loopback with a certificate alone
+    /// Address for health checks, metrics and (on a proxy) the web console and HTTP API; a
+    /// non-loopback address requires a certificate
     #[arg(long, env = "SHARDLINE_ADMIN_LISTEN", value_name = "ADDRESS")]
     pub admin_listen: Option<SocketAddr>,
-    /// Certificate chain of that port (PEM)
+    /// Certificate chain for the HTTP port (PEM)
     #[arg(long, env = "SHARDLINE_ADMIN_TLS_CERT", value_name = "FILE", requires = "admin_tls_key")]
     pub admin_tls_cert: Option<PathBuf>,
-    /// The certificate's key (PEM)
+    /// Private key of the certificate (PEM)
     #[arg(long, env = "SHARDLINE_ADMIN_TLS_KEY", value_name = "FILE", requires = "admin_tls_cert")]
     pub admin_tls_key: Option<PathBuf>,
 }
 
 impl AdminArguments {
-    /// What is wanted, if a port is.
+    /// Returns the HTTP port's settings, or `None` if no listen address was given.
     pub fn wanted(&self, token_file: Option<&PathBuf>) -> Option<Admin> {
         let tls = match (&self.admin_tls_cert, &self.admin_tls_key) {
             (Some(certificate), Some(key)) => {
@@ -339,13 +341,13 @@ impl AdminArguments {
     }
 }
 
-/// `shardline meta`.
+/// Arguments of `shardline meta`.
 #[derive(Args, Clone, Debug)]
 pub struct MetaArguments {
-    /// This node's number, unique in the cluster and never reused
+    /// Node id; must be unique in the cluster and never reused
     #[arg(long, env = "SHARDLINE_NODE_ID", value_name = "N")]
     pub node_id: u64,
-    /// Where this node listens
+    /// Address to listen on
     #[arg(
         long,
         env = "SHARDLINE_META_LISTEN",
@@ -353,13 +355,13 @@ pub struct MetaArguments {
         default_value = "127.0.0.1:4390"
     )]
     pub listen: SocketAddr,
-    /// All first nodes: N=HOST:PORT, separated by commas [default: this node alone]
+    /// Comma-separated initial members, each as N=HOST:PORT [default: this node only]
     #[arg(long, env = "SHARDLINE_PEERS", value_name = "NODES", value_delimiter = ',')]
     pub peers: Vec<String>,
-    /// Where this node keeps its log and snapshots
+    /// Directory for this node's Raft log and snapshots
     #[arg(long, env = "SHARDLINE_DATA_DIR", value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Raft heartbeat interval, the same on all nodes; three times their round trip, at least 100
+    /// Raft heartbeat interval in ms, the same on all nodes: 3x their round-trip time, 100 to 500
     #[arg(
         long,
         env = "SHARDLINE_HEARTBEAT_MS",
@@ -368,24 +370,25 @@ pub struct MetaArguments {
         value_parser = clap::value_parser!(u64).range(100..=500)
     )]
     pub heartbeat_ms: u64,
-    /// Write the first catalog of a new cluster from this cluster.yaml; does nothing later
+    /// Bootstrap a new cluster's catalog from this cluster.yaml; ignored once the cluster has
+    /// shards
     #[arg(long, env = "SHARDLINE_BOOTSTRAP", value_name = "FILE")]
     pub bootstrap: Option<PathBuf>,
-    /// The HTTP port.
+    /// HTTP port options.
     #[command(flatten)]
     pub admin: AdminArguments,
-    /// Mutual TLS; required beyond the loopback.
+    /// Mutual TLS options; required on a non-loopback address.
     #[command(flatten)]
     pub tls: MetaTlsArguments,
-    /// Logs.
+    /// Logging options.
     #[command(flatten)]
     pub log: LogArguments,
 }
 
-/// `shardline proxy`.
+/// Arguments of `shardline proxy`.
 #[derive(Args, Clone, Debug)]
 pub struct ProxyArguments {
-    /// Metadata nodes: HOST:PORT, separated by commas
+    /// Comma-separated metadata nodes, each as HOST:PORT
     #[arg(
         long,
         env = "SHARDLINE_META",
@@ -394,7 +397,7 @@ pub struct ProxyArguments {
         required = true
     )]
     pub meta: Vec<String>,
-    /// Where MySQL clients connect
+    /// Address to listen on for MySQL clients
     #[arg(
         long,
         env = "SHARDLINE_LISTEN",
@@ -402,63 +405,64 @@ pub struct ProxyArguments {
         default_value = "127.0.0.1:4306"
     )]
     pub listen: SocketAddr,
-    /// User name on the shards' servers
+    /// User name for connecting to the shards' database servers
     #[arg(long, env = "SHARDLINE_BACKEND_USER", value_name = "NAME", default_value = shardline_local::Account::USER)]
     pub backend_user: String,
-    /// File with that user's password
+    /// File that contains the backend user's password
     #[arg(long, env = "SHARDLINE_BACKEND_PASSWORD_FILE", value_name = "FILE")]
     pub backend_password_file: Option<PathBuf>,
-    /// Certificates of the authority of the shards' servers (PEM): what is said to them over TCP is encrypted
+    /// CA certificates of the database servers (PEM); enables TLS for TCP connections to them
     #[arg(long, env = "SHARDLINE_BACKEND_TLS_CA", value_name = "FILE")]
     pub backend_tls_ca: Option<PathBuf>,
-    /// Certificate chain for clients (PEM) [default: a self-signed one is made]
+    /// Certificate chain presented to MySQL clients (PEM) [default: a generated self-signed one]
     #[arg(long, env = "SHARDLINE_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     pub tls_cert: Option<PathBuf>,
-    /// The certificate's key (PEM)
+    /// Private key of the certificate (PEM)
     #[arg(long, env = "SHARDLINE_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
     pub tls_key: Option<PathBuf>,
-    /// Threads that serve sessions [default: half of the processors, at least one]
+    /// Number of threads that serve client sessions [default: half of the CPUs, at least 1]
     #[arg(long, value_name = "N", env = "SHARDLINE_WORKERS",
         value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub workers: Option<u16>,
-    /// Where backups go when nobody names a folder
+    /// Default directory for backups
     #[arg(long, env = "SHARDLINE_BACKUPS", value_name = "DIR")]
     pub backups: Option<PathBuf>,
-    /// A file of this proxy's alone: if it is killed, the next one ends its lease at once by what is there
+    /// File that records this proxy's lease, so that a restart after a crash can end the old lease
+    /// at once; must not be shared between proxies
     #[arg(long, env = "SHARDLINE_LEASE_FILE", value_name = "FILE")]
     pub lease_file: Option<PathBuf>,
-    /// A cluster.yaml whose limits and settings are used in place of the cluster's
+    /// Override the cluster's limits and settings with those in this cluster.yaml
     #[arg(long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Version told to clients [default: that of this program's MariaDB level]
+    /// Server version reported to clients [default: the MariaDB version that this build emulates]
     #[arg(long, env = "SHARDLINE_SERVER_VERSION", value_name = "VERSION")]
     pub server_version: Option<String>,
-    /// The HTTP port.
+    /// HTTP port options.
     #[command(flatten)]
     pub admin: AdminArguments,
-    /// File with a token that may do everything; made when it is not there
+    /// File that contains an API token with full access; created if it does not exist
     #[arg(long, env = "SHARDLINE_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
-    /// Mutual TLS towards the metadata service.
+    /// Mutual TLS options for connecting to the metadata service.
     #[command(flatten)]
     pub tls: MetaTlsArguments,
-    /// Logs.
+    /// Logging options.
     #[command(flatten)]
     pub log: LogArguments,
 }
 
-/// `shardline completion`.
+/// Arguments of `shardline completion`.
 #[derive(Args, Clone, Debug)]
 pub struct CompletionArguments {
-    /// The shell
+    /// Shell to generate the script for
     #[arg(env = "SHARDLINE_SHELL")]
     pub shell: clap_complete::Shell,
 }
 
-/// `shardline manual`.
+/// Arguments of `shardline manual`.
 #[derive(Args, Clone, Debug)]
 pub struct ManualArguments {
-    /// The folder
+    /// Output directory
     #[arg(env = "SHARDLINE_FOLDER")]
     pub folder: PathBuf,
 }

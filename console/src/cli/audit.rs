@@ -1,4 +1,4 @@
-//! `shardline audit`: what was done, and whether the log of it is whole.
+//! The `shardline audit` command: lists the audit log and verifies its hash chain.
 
 use super::{
     access::{escaped, shown},
@@ -16,7 +16,6 @@ use shardline_model::{access::AuditLine, audit};
 use shardline_operations::view::Listing;
 use std::{collections::BTreeMap, path::Path};
 
-/// Runs one verb.
 pub(super) async fn run(verb: &AuditVerb) -> Result<(), Failure> {
     match verb {
         AuditVerb::List(arguments) => list(arguments).await,
@@ -33,7 +32,8 @@ async fn list(arguments: &AuditListArguments) -> Result<(), Failure> {
     }
     let all: Listing<AuditView> = client(&arguments.api)?.get(&path).await?;
     shown(&all, arguments.api.output, || {
-        let mut table = table(&["SEQ", "WHEN", "WHO", "FROM", "WHAT", "TO WHAT", "", "DETAIL"]);
+        let mut table =
+            table(&["SEQ", "TIME", "USER", "SOURCE", "OPERATION", "TARGET", "", "DETAIL"]);
         for line in &all.items {
             table.add_row([
                 line.seq.to_string(),
@@ -58,30 +58,34 @@ async fn verify(arguments: &AuditVerifyArguments) -> Result<(), Failure> {
     let AuditVerdict { entries, first_seq, last_seq, head, .. } = &verdict;
     shown(&verdict, arguments.api.output, || match verdict.broken_at {
         None => format!(
-            "✓ {entries} lines, {first_seq} to {last_seq}, are whole; the newest hash is {head}"
+            "✓ {entries} entries ({first_seq} to {last_seq}) are intact; the latest hash is {head}"
         ),
         Some(seq) => {
-            format!("✗ line {seq} is not what was written, or lines before it are missing")
+            format!("✗ entry {seq} was modified, or entries before it are missing")
         }
     })?;
     match verdict.broken_at {
         None => Ok(()),
-        Some(seq) => Err(Failure::new(Reason::Findings, format!("line {seq} is wrong"))),
+        Some(seq) => Err(Failure::new(
+            Reason::Findings,
+            format!("audit log verification failed at entry {seq}"),
+        )),
     }
 }
 
-/// Lines that were printed. The first one is believed: what stood before it is not there.
+/// Verifies exported entries. The first is trusted if its predecessor is not in the file.
 fn of_file(path: &Path) -> Result<AuditVerdict, Failure> {
     let wrong = |error: String| {
-        Failure::new(Reason::Usage, format!("cannot understand {}: {error}", path.display()))
+        Failure::new(Reason::Usage, format!("cannot load {}: {error}", path.display()))
     };
     let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
     let mut lines: BTreeMap<u64, AuditLine> = BTreeMap::new();
     let prints = serde_json::Deserializer::from_str(&text).into_iter::<Listing<AuditView>>();
     for print in prints {
         for view in print.map_err(|error| wrong(error.to_string()))?.items {
-            let line = view.line().ok_or_else(|| wrong(format!("line {}", view.seq)))?;
-            // A line that is there twice with different words is wrong in one of them.
+            let line =
+                view.line().ok_or_else(|| wrong(format!("entry {} is invalid", view.seq)))?;
+            // If an entry appears twice with different content, one copy was modified.
             if lines.get(&line.seq).is_some_and(|known| *known != line) {
                 return Ok(verdict(&lines, Some(line.seq)));
             }
@@ -89,7 +93,7 @@ fn of_file(path: &Path) -> Result<AuditVerdict, Failure> {
         }
     }
     let Some(first) = lines.values().next().cloned() else {
-        return Err(wrong("it has no lines".to_owned()));
+        return Err(wrong("it contains no audit entries".to_owned()));
     };
     let begins = first.seq == 1;
     let before = if begins { [0; 32] } else { first.hash };

@@ -1,4 +1,5 @@
-//! `shardline backup` and `shardline restore`: begun on the server, watched from here. Ctrl-C ends the watching only.
+//! The `shardline backup` and `restore` commands. The work runs on the server, so Ctrl-C only stops
+//! watching it.
 
 use super::{
     arguments::Output,
@@ -35,17 +36,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
+/// Interval between status polls.
 const LOOK_PAUSE: Duration = Duration::from_millis(300);
-/// Between two lines where there is no terminal.
+/// Interval between progress lines when standard error is not a terminal.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
-/// What goes on says so.
+/// State of a backup, verification or restore that is in progress.
 const RUNNING: &str = "running";
 
-/// The state and the progress of something.
+/// State and progress of a backup, verification or restore.
 type Look<'a> = (&'a str, Option<&'a ProgressView>);
 
-/// Runs one verb of `shardline backup`.
 pub(super) async fn backup(verb: &BackupVerb) -> Result<(), Failure> {
     match verb {
         BackupVerb::Create(arguments) => create(arguments).await,
@@ -71,7 +71,6 @@ pub(super) async fn backup(verb: &BackupVerb) -> Result<(), Failure> {
     }
 }
 
-/// Runs one verb of `shardline restore`.
 pub(super) async fn restore(verb: &RestoreVerb) -> Result<(), Failure> {
     match verb {
         RestoreVerb::Plan(arguments) => plan(arguments).await,
@@ -97,7 +96,7 @@ fn restore_now(restore: &RestoreView) -> Look<'_> {
     (&restore.state, restore.progress.as_ref())
 }
 
-/// Shows how far something is until it has ended. `look` tells its state and progress.
+/// Polls `path` and shows progress until the work ends. `look` extracts the state and progress.
 async fn watch<T: DeserializeOwned>(
     api: &ApiClient,
     path: &str,
@@ -118,7 +117,10 @@ async fn watch<T: DeserializeOwned>(
         let timed_out = |limit| begun.elapsed() >= Duration::from_secs(limit);
         if wait.timeout_s.is_some_and(timed_out) {
             let seconds = begun.elapsed().as_secs();
-            return Err(Failure::new(Reason::TimedOut, format!("it goes on after {seconds} s")));
+            return Err(Failure::new(
+                Reason::TimedOut,
+                format!("timed out after {seconds} s; the operation is still running"),
+            ));
         }
         let due = terminal || told.is_none_or(|told| told.elapsed() >= LINE_PAUSE);
         if let Some(progress) = progress.filter(|_| due) {
@@ -129,7 +131,7 @@ async fn watch<T: DeserializeOwned>(
             () = tokio::time::sleep(LOOK_PAUSE) => {}
             _ = tokio::signal::ctrl_c() => {
                 eprintln!();
-                return Err(Failure::new(Reason::Detached, "it goes on without this command"));
+                return Err(Failure::new(Reason::Detached, "stopped watching; the operation is still running"));
             }
         }
     }
@@ -150,17 +152,18 @@ fn tell(progress: &ProgressView, terminal: bool) {
     }
 }
 
-/// Makes a pair of keys. Nobody is asked, and nothing is told to anybody.
+/// Generates a key pair locally, without contacting the cluster.
 fn key(file: &Path) -> Result<(), Failure> {
     if file.exists() {
-        let message = format!("{} is there already", file.display());
+        let message = format!("{} already exists", file.display());
         return Err(Failure::new(Reason::Precondition, message));
     }
     let (secret, public) = Identities::generate();
     write_secret(file, &secret)?;
     println!("{public}");
     eprintln!(
-        "The secret key is in {}: keep a copy where backups are not, or nobody reads them again",
+        "Secret key written to {}. Keep a copy apart from the backups: they cannot be read \
+         without it.",
         file.display()
     );
     Ok(())
@@ -189,12 +192,12 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
     ended(&done.state, done.error.as_deref(), "the backup")
 }
 
-/// What has failed ends the command with 1.
+/// Turns a failed or interrupted state into a failure with exit code 1.
 fn ended(state: &str, error: Option<&str>, what: &str) -> Result<(), Failure> {
     match state {
         FAILED | "interrupted" => {
-            let why = error.unwrap_or("its process is gone");
-            Err(Failure::new(Reason::Failed, format!("{what} is {state}: {why}")))
+            let why = error.unwrap_or("the process that ran it has exited");
+            Err(Failure::new(Reason::Failed, format!("{what} ended in state '{state}': {why}")))
         }
         _ => Ok(()),
     }
@@ -214,8 +217,8 @@ async fn verify(arguments: &BackupVerifyArguments) -> Result<(), Failure> {
     let check = done.verification.unwrap_or_default();
     match check.findings.first() {
         Some(first) => Err(Failure::new(Reason::Findings, first)
-            .hint("take another backup; shardline backup show has all findings")),
-        None => ended(&check.state, None, "the check"),
+            .hint("take another backup; run shardline backup show to see all findings")),
+        None => ended(&check.state, None, "the verification"),
     }
 }
 
@@ -224,15 +227,15 @@ async fn delete(arguments: &BackupDeleteArguments) -> Result<(), Failure> {
     let path = backup_path(id);
     if arguments.consent.dry_run {
         let backup: BackupView = api.get(&path).await?;
-        println!("would remove {}/{id} ({})", backup.place, show::bytes(backup.bytes));
+        println!("would delete {}/{id} ({})", backup.place, show::bytes(backup.bytes));
         return Ok(());
     }
-    consent::ask(&format!("remove backup {id} with its files"), id, arguments.consent)?;
+    consent::ask(&format!("delete backup {id} and its files"), id, arguments.consent)?;
     let gone: BackupView = api.post(&format!("{path}:delete"), &()).await?;
     match arguments.api.output {
         Output::Json => print_json(&gone),
         Output::Table => {
-            println!("✓ backup {id} is gone");
+            println!("✓ backup {id} deleted");
             Ok(())
         }
     }
@@ -255,20 +258,23 @@ async fn plan(arguments: &RestorePlanArguments) -> Result<(), Failure> {
 }
 
 fn print_plan(plan: &RestorePlan) {
-    println!("Backup {} of cluster {}, in {}", plan.backup, plan.from_cluster, plan.place);
-    println!("Moment {}", moment(plan.moment_unix_s));
+    println!("Backup     {} of cluster {}, in {}", plan.backup, plan.from_cluster, plan.place);
+    println!("As of      {}", moment(plan.moment_unix_s));
     println!(
-        "Makes  {} tables with {} rows in {}",
+        "Creates    {} tables with {} rows in {}",
         plan.tables,
         show::count(plan.rows),
         plan.databases.join(", ")
     );
-    println!("Shards {} → {}", plan.shards_before.join(" "), plan.shards.join(" "));
+    println!("Shards     {} → {}", plan.shards_before.join(" "), plan.shards.join(" "));
     if !plan.leftover.is_empty() {
-        println!("Anew   {}: left by a restore that did not end", plan.leftover.join(", "));
+        println!("Recreates  {}: left over from an incomplete restore", plan.leftover.join(", "));
     }
     if !plan.occupied.is_empty() {
-        println!("Lost   {}: needs --overwrite", plan.occupied.join(", "));
+        println!(
+            "Not empty  {}: requires --overwrite, which deletes the contents",
+            plan.occupied.join(", ")
+        );
     }
 }
 
@@ -289,7 +295,7 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
         return Ok(());
     }
     if arguments.overwrite && !plan.occupied.is_empty() {
-        let what = format!("replace everything in {}", plan.occupied.join(", "));
+        let what = format!("overwrite all data in {}", plan.occupied.join(", "));
         consent::ask(&what, &plan.cluster, arguments.consent)?;
         request.confirm = Some(plan.cluster);
     }
@@ -325,7 +331,8 @@ async fn status(arguments: &RestoreStatusArguments) -> Result<(), Failure> {
 }
 
 fn restores(all: &[RestoreView]) -> String {
-    let mut lines = table(&["RESTORE", "BACKUP", "STATE", "ROWS", "TOOK", "DATABASES", "ERROR"]);
+    let mut lines =
+        table(&["RESTORE", "BACKUP", "STATE", "ROWS", "DURATION", "DATABASES", "ERROR"]);
     for one in all {
         lines.add_row([
             one.id.clone(),
@@ -345,7 +352,8 @@ fn took(millis: Option<u64>) -> String {
 }
 
 fn list(all: &[BackupView]) -> String {
-    let mut lines = table(&["BACKUP", "STATE", "AGE", "ROWS", "SIZE", "TOOK", "CHECKED", "IN"]);
+    let mut lines =
+        table(&["BACKUP", "STATE", "AGE", "ROWS", "SIZE", "DURATION", "VERIFICATION", "IN"]);
     for one in all {
         lines.add_row([
             one.id.clone(),
@@ -367,22 +375,22 @@ fn print(backup: &BackupView, output: Output) -> Result<(), Failure> {
         Output::Table => println!("{}", list(std::slice::from_ref(backup))),
     }
     if let Some(moment_unix_s) = backup.moment_unix_s {
-        println!("\nMoment: {}", moment(moment_unix_s));
+        println!("\nPoint in time: {}", moment(moment_unix_s));
     }
     if !backup.databases.is_empty() {
         println!("Databases: {}", backup.databases.join(", "));
     }
     if !backup.omitted.is_empty() {
-        println!("Omitted, because not registered: {}", backup.omitted.join(", "));
+        println!("Omitted (not registered): {}", backup.omitted.join(", "));
     }
     if let Some(check) = &backup.verification {
-        println!("Checked: {} ({})", moment(check.began_unix_s), check.state);
+        println!("Verification: {} ({})", moment(check.began_unix_s), check.state);
         if check.recovery_ms.is_some() {
-            println!("From nothing to a cluster with all rows: {}", took(check.recovery_ms));
+            println!("Time to restore into a new cluster: {}", took(check.recovery_ms));
         }
         if check.sealed {
             println!(
-                "Its bytes are those that were written; to read its rows too: --identity FILE"
+                "Only the encrypted bytes were checked; pass --identity FILE to check the rows too"
             );
         }
         check.findings.iter().for_each(|finding| println!("Finding: {finding}"));

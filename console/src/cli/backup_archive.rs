@@ -1,4 +1,4 @@
-//! `shardline backup archive`.
+//! The `shardline backup archive` command.
 
 use super::{access::shown, backup_arguments::ArchiveVerb, shard::client, show};
 use shardline_admin::{
@@ -13,7 +13,6 @@ use shardline_operations::recovery::archives::{ArchiveSettings, ArchiveView};
 
 const PATH: &str = "/api/v1/backup-archive";
 
-/// Runs one verb.
 pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
     match verb {
         ArchiveVerb::Show(api) => {
@@ -34,18 +33,20 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
         }
         ArchiveVerb::End(api) => {
             let archive: ArchiveView = client(api)?.post(&format!("{PATH}:end"), &()).await?;
-            shown(&archive, api.output, || "✓ the archive is over; its files stay".to_owned())
+            shown(&archive, api.output, || {
+                "✓ archiving stopped; the archive's files are kept".to_owned()
+            })
         }
         ArchiveVerb::Fetch(arguments) => {
             let to = &arguments.to;
             if to.exists() {
-                let message = format!("{} is there already", to.display());
+                let message = format!("{} already exists", to.display());
                 return Err(Failure::new(Reason::Precondition, message));
             }
             let bucket = Bucket::at(&arguments.from)?;
             let keys = arguments.identity.as_deref().map(Identities::read).transpose()?;
             let bytes = fetch(&bucket, &keys.unwrap_or_default(), to).await?;
-            println!("✓ {} in {}", show::bytes(bytes), to.display());
+            println!("✓ downloaded {} to {}", show::bytes(bytes), to.display());
             println!("  shardline up --dir NEW --archive {}", to.display());
             Ok(())
         }
@@ -54,19 +55,20 @@ pub(super) async fn run(verb: &ArchiveVerb) -> Result<(), Failure> {
 
 fn text(archive: &ArchiveView) -> String {
     let Some(settings) = &archive.settings else {
-        return "There is no archive: shardline backup archive set".to_owned();
+        return "No archive is configured. To enable one: shardline backup archive set".to_owned();
     };
     let moments = match (archive.first_unix_s, archive.last_unix_s) {
         (Some(first), Some(last)) => {
             let behind = archive.behind_s.unwrap_or(0);
             format!("{} to {} ({behind} s ago)", moment(first), moment(last))
         }
-        _ => "none yet: each shard is dumped first".to_owned(),
+        _ => "not yet: waiting for the first dump of each shard".to_owned(),
     };
     let (days, hours, size) =
         (settings.keep_days, settings.dump_every_h, show::bytes(archive.bytes));
     let mut text = format!(
-        "Moments  {moments}\nKeeps    {days} days, a dump of each shard every {hours} h, {size} now"
+        "Restorable  {moments}\nRetention   {days} days, each shard dumped every {hours} h, \
+         {size} used"
     );
     for (shard, dump) in &archive.dumps {
         let form = match dump.form {
@@ -74,14 +76,14 @@ fn text(archive: &ArchiveView) -> String {
             Form::Files => "files",
         };
         let (at, size) = (moment(dump.began_unix_s), show::bytes(dump.bytes));
-        text.push_str(&format!("\nDump     {shard}: {at}, {form}, {size}"));
+        text.push_str(&format!("\nDump        {shard}: {at}, {form}, {size}"));
     }
     if let Some(place) = &settings.copy_to {
         let until = archive.copied_unix_s.map_or_else(|| "not yet".to_owned(), moment);
-        text.push_str(&format!("\nCopied   {until}, to {place}"));
+        text.push_str(&format!("\nCopied      {until}, to {place}"));
     }
     if let Some(trouble) = &archive.trouble {
-        text.push_str(&format!("\nTrouble  {trouble}"));
+        text.push_str(&format!("\nProblem     {trouble}"));
     }
     text
 }

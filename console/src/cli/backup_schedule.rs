@@ -1,4 +1,4 @@
-//! `shardline backup schedule`.
+//! The `shardline backup schedule` command.
 
 use super::{
     access::shown,
@@ -17,13 +17,15 @@ use shardline_operations::{
 
 const PATH: &str = "/api/v1/backup-schedules";
 
-/// Runs one verb.
 pub(super) async fn run(verb: &ScheduleVerb) -> Result<(), Failure> {
     match verb {
         ScheduleVerb::List(api) => {
             let all: Listing<ScheduleView> = client(api)?.get(PATH).await?;
             shown(&all, api.output, || match all.items.is_empty() {
-                true => "No backups are scheduled: shardline backup schedule set".to_owned(),
+                true => {
+                    "No backups are scheduled. To add a schedule: shardline backup schedule set"
+                        .to_owned()
+                }
                 false => list(&all.items),
             })
         }
@@ -36,21 +38,25 @@ pub(super) async fn run(verb: &ScheduleVerb) -> Result<(), Failure> {
             let path = format!("{PATH}/{}:remove", arguments.name);
             let gone: ScheduleView = client(&arguments.api)?.post(&path, &()).await?;
             shown(&gone, arguments.api.output, || {
-                format!("✓ {} is over; its backups stay", gone.schedule.name)
+                format!("✓ schedule {} removed; its backups are kept", gone.schedule.name)
             })
         }
     }
 }
 
-/// `02:30` as minutes after midnight.
+/// Parses a time of day such as `02:30` into minutes after midnight.
 pub(super) fn minute_of_day(at: &str) -> Result<u32, Failure> {
     let minute = || {
         let (hour, minute) = at.split_once(':')?;
         let (hour, minute): (u32, u32) = (hour.parse().ok()?, minute.parse().ok()?);
         (hour < 24 && minute < 60).then_some(hour * 60 + minute)
     };
-    minute()
-        .ok_or_else(|| Failure::new(Reason::Usage, format!("--at: {at:?} is no time; write 02:00")))
+    minute().ok_or_else(|| {
+        Failure::new(
+            Reason::Usage,
+            format!("invalid time {at:?} for --at; use HH:MM, such as 02:00"),
+        )
+    })
 }
 
 fn wanted(arguments: &ScheduleSetArguments) -> Result<Schedule, Failure> {
@@ -68,7 +74,7 @@ fn wanted(arguments: &ScheduleSetArguments) -> Result<Schedule, Failure> {
 }
 
 fn list(all: &[ScheduleView]) -> String {
-    let mut table = table(&["SCHEDULE", "EVERY", "NEXT", "KEEPS", "LAST BACKUP", "MISSING FOR"]);
+    let mut table = table(&["SCHEDULE", "EVERY", "NEXT", "KEEP", "LAST BACKUP", "OVERDUE"]);
     for ScheduleView { schedule, next_unix_s, last, overdue_s } in all {
         table.add_row([
             schedule.name.clone(),

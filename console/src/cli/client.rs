@@ -17,28 +17,28 @@ use std::{
     time::Duration,
 };
 
-/// The largest answer, in bytes.
+/// Maximum response size, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long the server may take to let one in.
+/// Timeout for the TCP connection and for the TLS handshake.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long an answer may take: a shard that joins gets copies first.
+/// Response timeout. It is long because adding a shard copies data before it responds.
 const ANSWER_MAX: Duration = Duration::from_secs(6 * 3_600 + 600);
 
-/// The variable that has a token.
+/// Environment variable that holds the API token.
 const TOKEN: &str = "SHARDLINE_TOKEN";
 
-/// Which API, and how to get in.
+/// The API address and credentials.
 #[derive(Clone, Debug, Default)]
 pub struct ApiPlace {
-    /// `HOST:PORT`, or `https://HOST:PORT`; that of the cluster in a folder when not named.
+    /// `HOST:PORT` or `https://HOST:PORT`; `None` means the cluster in the local directory.
     pub address: Option<String>,
-    /// The file with a token.
+    /// File that contains the API token.
     pub token_file: Option<PathBuf>,
-    /// Certificates of the authority of an API with TLS (PEM).
+    /// PEM file with the CA certificates, for an API that uses TLS.
     pub authority: Option<PathBuf>,
 }
 
-/// Where the API is.
+/// A client for one API address.
 #[derive(Clone)]
 pub struct ApiClient {
     /// Scheme, host and port.
@@ -48,10 +48,10 @@ pub struct ApiClient {
 }
 
 impl ApiClient {
-    /// The API at an address, or of the cluster that runs in a folder.
+    /// Creates a client for the given address, or else for the cluster running in `dir`.
     ///
     /// # Errors
-    /// No cluster runs there, or a file cannot be read.
+    /// No cluster is running in `dir`, or a file cannot be read.
     pub fn find(place: &ApiPlace, dir: &Path) -> Result<Self, Failure> {
         let token = match &place.token_file {
             Some(path) => Some(read(path)?),
@@ -71,7 +71,7 @@ impl ApiClient {
         let none = || {
             let message = format!("no cluster is running in {}", dir.display());
             Failure::new(Reason::Unavailable, message)
-                .hint("start one: shardline up; or name another with --dir or --api")
+                .hint("start one with `shardline up`, or select another with --dir or --api")
         };
         let run = running.ok_or_else(none)?;
         let token = match (token, folder) {
@@ -105,23 +105,23 @@ impl ApiClient {
             .hint("check that the cluster is running: shardline status")
     }
 
-    /// Where it is, for a browser.
+    /// Returns the base URL, for a browser.
     pub fn url(&self) -> String {
         self.url.clone()
     }
 
-    /// Reads something.
+    /// Sends a GET request.
     ///
     /// # Errors
-    /// The server cannot be reached, or refuses.
+    /// The server is unreachable or rejects the request.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.call("GET", path, Vec::new()).await
     }
 
-    /// Does something.
+    /// Sends a POST request.
     ///
     /// # Errors
-    /// The server cannot be reached, or refuses.
+    /// The server is unreachable or rejects the request.
     pub async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -131,10 +131,10 @@ impl ApiClient {
         self.call("POST", path, body).await
     }
 
-    /// Prints the events of a stream as they come, one a line, until it or the person ends it.
+    /// Prints streamed events, one per line, until the stream ends or the user interrupts it.
     ///
     /// # Errors
-    /// The server cannot be reached, or refuses.
+    /// The server is unreachable or rejects the request.
     pub async fn stream(&self, path: &str) -> Result<(), Failure> {
         let lost = |error| self.unreachable(error);
         let mut response = self.request(Method::GET, path).send().await.map_err(lost)?;
@@ -157,10 +157,10 @@ impl ApiClient {
         Ok(())
     }
 
-    /// Asks for anything, with a body that is JSON already.
+    /// Sends a request with any method and an already serialized JSON body.
     ///
     /// # Errors
-    /// The server cannot be reached, or refuses.
+    /// The server is unreachable or rejects the request.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: &str,
@@ -191,7 +191,7 @@ impl ApiClient {
             });
         }
         serde_json::from_slice(&body).map_err(|error| {
-            Failure::new(Reason::Failed, format!("{method} {path}: the answer: {error}"))
+            Failure::new(Reason::Failed, format!("{method} {path}: invalid response: {error}"))
         })
     }
 }
@@ -206,11 +206,11 @@ fn read(path: &Path) -> Result<String, Failure> {
 
 fn authority(path: Option<&Path>) -> Result<Vec<Certificate>, Failure> {
     let path = path.ok_or_else(|| {
-        Failure::new(Reason::Usage, "an API with TLS is trusted by its authority's certificate")
-            .hint("give --api-ca FILE")
+        Failure::new(Reason::Usage, "an https:// API address requires a CA certificate")
+            .hint("pass --api-ca FILE")
     })?;
     let failed = |error: String| {
-        Failure::new(Reason::Usage, format!("the certificates in {}: {error}", path.display()))
+        Failure::new(Reason::Usage, format!("invalid CA file {}: {error}", path.display()))
     };
     let pem = fs::read(path).map_err(|error| failed(error.to_string()))?;
     let roots = Certificate::from_pem_bundle(&pem).map_err(|error| failed(chain(&error)))?;

@@ -1,10 +1,9 @@
-//! `shardline completion` and `shardline manual`: what shells and `man` know of our verbs and flags.
+//! The `shardline completion` and `manual` commands: shell completion scripts and man pages.
 
 use super::arguments::{Cli, CompletionArguments, ManualArguments};
 use clap::CommandFactory;
 use shardline_admin::exit::{Failure, Reason};
 
-/// Prints the script of a shell.
 pub(super) fn run(arguments: &CompletionArguments) -> Result<(), Failure> {
     clap_complete::generate(
         arguments.shell,
@@ -15,10 +14,14 @@ pub(super) fn run(arguments: &CompletionArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Writes a page for each command.
 pub(super) fn manual(arguments: &ManualArguments) -> Result<(), Failure> {
     let folder = &arguments.folder;
     std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), folder))
-        .map_err(|error| Failure::new(Reason::Failed, format!("{}: {error}", folder.display())))
+        .map_err(|error| {
+            Failure::new(
+                Reason::Failed,
+                format!("cannot write man pages to {}: {error}", folder.display()),
+            )
+        })
 }

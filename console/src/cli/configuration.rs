@@ -1,4 +1,4 @@
-//! `shardline plan`, `apply`, `diff`, `export` and `config`: the configuration as one file.
+//! The `shardline plan`, `apply`, `diff`, `export` and `config` commands for `cluster.yaml`.
 
 use super::{
     access::shown,
@@ -39,12 +39,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The longest file, in bytes.
+/// Maximum number of bytes read from standard input.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// What a kept plan calls itself.
+/// Value of the `kind` field in a saved plan.
 const PLAN_KIND: &str = "ConfigPlan";
 
-/// A plan as it is kept in a file: the text that it was made of, with references in place of what they stand for.
+/// A saved plan with its source YAML, in which references are left unresolved.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KeptPlan {
     kind: String,
@@ -53,7 +53,7 @@ pub(crate) struct KeptPlan {
     plan: ConfigPlan,
 }
 
-/// `shardline plan`.
+/// Runs `shardline plan`.
 pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
     let request = request(&text(&arguments.file)?, &arguments.file, arguments.prune)?;
     let plan: ConfigPlan =
@@ -68,12 +68,12 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
         }
     }
     match arguments.detailed_exitcode {
-        true => found(&plan.steps, "to be done"),
+        true => found(&plan.steps, "pending"),
         false => Ok(()),
     }
 }
 
-/// 2 when there are steps.
+/// Fails with exit code 2 if there are any steps.
 fn found(steps: &[Step], what: &str) -> Result<(), Failure> {
     match steps.len() {
         0 => Ok(()),
@@ -97,20 +97,22 @@ fn keep(path: &Path, request: &ConfigRequest, plan: &ConfigPlan) -> Result<(), F
 /// Reads a plan file.
 pub(crate) fn kept(path: &Path) -> Result<KeptPlan, Failure> {
     let wrong = |why: String| {
-        Failure::new(Reason::Usage, format!("{} is no plan: {why}", path.display())).hint(
-            "make one: shardline plan -f cluster.yaml -o plan.json; a cluster.yaml follows -f",
-        )
+        Failure::new(Reason::Usage, format!("{} is not a valid plan file: {why}", path.display()))
+            .hint(
+                "create a plan with shardline plan -f cluster.yaml -o plan.json, or pass the \
+             cluster.yaml with -f",
+            )
     };
     let text = text(path)?;
     format::check(path.display(), text.as_bytes(), PLAN_FORMAT)?;
     let kept: KeptPlan = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     match kept.kind == PLAN_KIND {
         true => Ok(kept),
-        false => Err(wrong(format!("it is a {}", kept.kind))),
+        false => Err(wrong(format!("its kind is {}", kept.kind))),
     }
 }
 
-/// `shardline apply`.
+/// Runs `shardline apply`.
 pub(super) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
     let api = client(&arguments.api)?;
     let (request, plan) = match (&arguments.plan, &arguments.file) {
@@ -124,14 +126,14 @@ pub(super) async fn apply(arguments: &ApplyArguments) -> Result<(), Failure> {
             (request, plan)
         }
         (None, None) => {
-            return Err(Failure::new(Reason::Usage, "say what to apply")
+            return Err(Failure::new(Reason::Usage, "no cluster.yaml or plan given")
                 .hint("shardline apply -f cluster.yaml, or shardline apply plan.json"));
         }
     };
     applied(&api, request, plan, &arguments.how, arguments.api.output).await
 }
 
-/// Shows a plan, asks, and does it.
+/// Shows a plan, asks for confirmation if it is destructive, and applies it.
 async fn applied(
     api: &ApiClient,
     config: ConfigRequest,
@@ -147,7 +149,7 @@ async fn applied(
         print_plan(&plan);
     }
     if mine().any(|step| step.destroys) {
-        consent::ask("lose what cannot be taken back by a rollback", "apply", how.consent)?;
+        consent::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
     }
     let (move_data, message) = (how.move_data, how.message.clone());
     let request = ApplyRequest { config, seen: Some(plan.steps.clone()), move_data, message };
@@ -156,7 +158,7 @@ async fn applied(
     ended(made)
 }
 
-/// An error where a step failed.
+/// Returns an error if a step failed.
 pub(super) fn ended(made: ApplyView) -> Result<(), Failure> {
     match made.failed {
         Some(failed) => Err(Failure {
@@ -172,20 +174,20 @@ pub(super) fn outcome(made: &ApplyView) -> String {
     let mut lines = Vec::new();
     match made.version {
         Some(version) => {
-            lines.push(format!("\n✓ {} done · version {version}", made.done.len()));
+            lines.push(format!("\n✓ {} changes applied · version {version}", made.done.len()));
             lines.extend(made.done.iter().map(|step| format!("  {}", step.line())));
         }
         None => lines.push("✓ nothing to do".to_owned()),
     }
     lines.extend(made.jobs.iter().map(|job| format!("  job {job}: shardline job wait {job}")));
     if made.failed.is_some() && !made.left.is_empty() {
-        lines.push("Not done:".to_owned());
+        lines.push("Not applied:".to_owned());
         lines.extend(made.left.iter().map(|step| format!("  {}", step.line())));
     }
     lines.join("\n")
 }
 
-/// `shardline diff`.
+/// Runs `shardline diff`.
 pub(super) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
     let api = client(&arguments.api)?;
     let now: ConfigView = api.get("/api/v1/config").await?;
@@ -196,29 +198,32 @@ pub(super) async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
         (None, _) => "No configuration has been applied yet.".to_owned(),
         (Some(version), true) => format!("Nothing has changed since version {version}."),
         (Some(version), false) => {
-            format!("Changed since version {version}, not by apply:\n{}", lines(&now.drift))
+            format!(
+                "Drift since version {version} (changes made outside apply):\n{}",
+                lines(&now.drift)
+            )
         }
     };
     let Some(path) = &arguments.file else {
         shown(&now.drift, arguments.api.output, || since)?;
-        return found(&now.drift, "since the last version");
+        return found(&now.drift, "since the last applied version");
     };
     let request = request(&text(path)?, path, arguments.prune)?;
     let plan: ConfigPlan = api.post("/api/v1/config:plan", &request).await?;
     shown(&plan.steps, arguments.api.output, || match plan.steps.is_empty() {
-        true => format!("The cluster is as the file wants it.\n{since}"),
-        false => format!("From the cluster to the file:\n{}\n{since}", lines(&plan.steps)),
+        true => format!("The cluster matches the file.\n{since}"),
+        false => format!("Changes needed to match the file:\n{}\n{since}", lines(&plan.steps)),
     })?;
-    found(&plan.steps, "to be done")
+    found(&plan.steps, "pending")
 }
 
-/// `shardline export`.
+/// Runs `shardline export`.
 pub(super) async fn export(api: &ApiArguments) -> Result<(), Failure> {
     let now: ConfigView = client(api)?.get("/api/v1/config").await?;
     shown(&now, api.output, || now.text.trim_end().to_owned())
 }
 
-/// `shardline config`.
+/// Runs `shardline config`.
 pub(super) async fn run(verb: &ConfigVerb) -> Result<(), Failure> {
     match verb {
         ConfigVerb::History(api) => {
@@ -230,7 +235,8 @@ pub(super) async fn run(verb: &ConfigVerb) -> Result<(), Failure> {
             let one: ConfigVersion = client(&arguments.api)?.get(&path).await?;
             shown(&one, arguments.api.output, || {
                 let steps: Vec<String> = one.steps.iter().map(Step::line).collect();
-                let text = one.yaml.as_deref().unwrap_or("(its text was too long to be kept)");
+                let text =
+                    one.yaml.as_deref().unwrap_or("(the configuration was too large to store)");
                 let all = versions(std::slice::from_ref(&one));
                 format!("{all}\n\n{}\n\n{}", steps.join("\n"), text.trim_end())
             })
@@ -247,7 +253,7 @@ pub(super) async fn run(verb: &ConfigVerb) -> Result<(), Failure> {
 }
 
 fn versions(all: &[ConfigVersion]) -> String {
-    let mut table = table(&["VERSION", "WHEN", "WHO", "STATE", "CHANGES", "WHY"]);
+    let mut table = table(&["VERSION", "TIME", "USER", "STATE", "CHANGES", "MESSAGE"]);
     for one in all {
         table.add_row([
             one.version.to_string(),
@@ -261,18 +267,20 @@ fn versions(all: &[ConfigVersion]) -> String {
     table.to_string()
 }
 
-/// The text of a file, or of standard input.
+/// Reads a file, or standard input if `path` is `-`.
 fn text(path: &Path) -> Result<String, Failure> {
     if path.as_os_str() != "-" {
         return Ok(config::text_of(path)?);
     }
     let mut text = String::new();
     let read = std::io::stdin().take(FILE_BYTES_MAX).read_to_string(&mut text);
-    read.map_err(|error| Failure::new(Reason::Unavailable, format!("standard input: {error}")))?;
+    read.map_err(|error| {
+        Failure::new(Reason::Unavailable, format!("cannot read standard input: {error}"))
+    })?;
     Ok(text)
 }
 
-/// A text with what it refers to: the environment and the files are those of whoever runs the command.
+/// Builds a request from YAML and the local environment variables and files that it references.
 pub(super) fn request(yaml: &str, path: &Path, prune: bool) -> Result<ConfigRequest, Failure> {
     let variables: RefCell<BTreeMap<String, String>> = RefCell::default();
     let password_files: RefCell<BTreeMap<String, String>> = RefCell::default();
@@ -302,16 +310,19 @@ fn print_plan(plan: &ConfigPlan) {
     println!("{}", described(plan));
 }
 
-/// A plan for people: what apply does, what moves data, what a person does.
+/// Formats a plan in three groups: automatic changes, data moves and manual steps.
 pub(super) fn described(plan: &ConfigPlan) -> String {
     if plan.steps.is_empty() {
-        return format!("Nothing to do: the cluster is as it is wanted (catalog {})", plan.epoch);
+        return format!(
+            "Nothing to do: the cluster matches the configuration (catalog epoch {})",
+            plan.epoch
+        );
     }
     let mut lines = Vec::new();
     for (by, title) in [
-        (By::Apply, "Done by apply:"),
-        (By::Move, "These move data, and are begun by apply --move-data or by their command:"),
-        (By::Hand, "For a person:"),
+        (By::Apply, "Planned changes:"),
+        (By::Move, "Changes that move data (run apply --move-data, or the command shown):"),
+        (By::Hand, "Manual steps:"),
     ] {
         let mut its = plan.steps.iter().filter(|step| step.by == by).peekable();
         if its.peek().is_some() {
@@ -319,11 +330,11 @@ pub(super) fn described(plan: &ConfigPlan) -> String {
         }
         for step in its {
             lines.push(format!("  {}", step.line()));
-            lines.push(format!("      {} · can be taken back {}", cost(step), step.reversible));
+            lines.push(format!("      {} · {}", cost(step), step.reversible));
             lines.extend(step.command.iter().map(|command| format!("      {command}")));
         }
     }
-    lines.push(format!("{} changes · made for catalog {}", plan.steps.len(), plan.epoch));
+    lines.push(format!("{} changes · planned at catalog epoch {}", plan.steps.len(), plan.epoch));
     lines.join("\n")
 }
 
@@ -335,7 +346,7 @@ fn cost(step: &Step) -> String {
             show::bytes(cost.bytes),
             cost.minutes
         ),
-        None if step.by == By::Move => "moves rows, how many is not known".to_owned(),
+        None if step.by == By::Move => "moves an unknown number of rows".to_owned(),
         None => "moves no rows".to_owned(),
     }
 }

@@ -1,17 +1,17 @@
-//! What can be written on the command line about the configuration as one file.
+//! Command-line arguments for planning and applying `cluster.yaml`.
 
 use super::operator_arguments::{ApiArguments, ConsentArguments, PlaceArguments};
 use clap::{Args, Subcommand, builder::BoolishValueParser};
 use std::{convert::Infallible, path::PathBuf, str::FromStr};
 
-/// Where a plan goes.
+/// Output destination of `shardline plan`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlanOutput {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
-    /// Into a file, for `apply`.
+    /// A plan file for `apply`.
     File(PathBuf),
 }
 
@@ -27,108 +27,108 @@ impl FromStr for PlanOutput {
     }
 }
 
-/// `shardline plan`.
+/// Arguments of `shardline plan`.
 #[derive(Args, Clone, Debug)]
 pub struct PlanArguments {
-    /// The cluster.yaml; - reads it from standard input
+    /// Path to the cluster.yaml; use - for standard input
     #[arg(short, long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub file: PathBuf,
-    /// What the file does not name goes
+    /// Delete objects that are not in the file
     #[arg(long, env = "SHARDLINE_PRUNE", value_parser = BoolishValueParser::new())]
     pub prune: bool,
-    /// End with 2 when there is something to do
+    /// Exit with status 2 if there are changes
     #[arg(long, env = "SHARDLINE_DETAILED_EXITCODE", value_parser = BoolishValueParser::new())]
     pub detailed_exitcode: bool,
-    /// table, json, or a file that keeps the plan for apply
-    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORM")]
+    /// Output format (table or json), or the path of a plan file to write for `apply`
+    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORMAT")]
     pub output: PlanOutput,
-    /// The cluster.
+    /// Connection options.
     #[command(flatten)]
     pub place: PlaceArguments,
 }
 
-/// `shardline apply`.
+/// Arguments of `shardline apply`.
 #[derive(Args, Clone, Debug)]
 pub struct ApplyArguments {
-    /// A plan that was kept in a file
+    /// Plan file written by `shardline plan -o`
     #[arg(env = "SHARDLINE_PLAN", value_name = "PLAN")]
     pub plan: Option<PathBuf>,
-    /// The cluster.yaml, when there is no plan; - reads it from standard input
+    /// Path to the cluster.yaml, if no plan file is given; use - for standard input
     #[arg(short, long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// What the file does not name goes
+    /// Delete objects that are not in the file
     #[arg(long, env = "SHARDLINE_PRUNE", value_parser = BoolishValueParser::new())]
     pub prune: bool,
-    /// How it is applied.
+    /// Options for applying the changes.
     #[command(flatten)]
     pub how: HowArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// How something is applied.
+/// Options for applying configuration changes.
 #[derive(Args, Clone, Debug)]
 pub struct HowArguments {
-    /// Begin the jobs that move data too
+    /// Also start the jobs that move data
     #[arg(long, env = "SHARDLINE_MOVE_DATA", value_parser = BoolishValueParser::new())]
     pub move_data: bool,
-    /// Why, for the history
+    /// Reason for the change, recorded in the configuration history
     #[arg(short, long, env = "SHARDLINE_MESSAGE", value_name = "TEXT", default_value = "")]
     pub message: String,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
 }
 
-/// `shardline diff`.
+/// Arguments of `shardline diff`.
 #[derive(Args, Clone, Debug)]
 pub struct DiffArguments {
-    /// The cluster.yaml; - reads it from standard input [default: what was applied last]
+    /// Path to the cluster.yaml; use - for standard input [default: the last applied version]
     #[arg(short, long, env = "SHARDLINE_CONFIG", value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// What the file does not name counts too
+    /// Also report objects that are not in the file
     #[arg(long, env = "SHARDLINE_PRUNE", value_parser = BoolishValueParser::new())]
     pub prune: bool,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline config`.
+/// Subcommands of `shardline config`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ConfigVerb {
-    /// Show all versions
+    /// List all configuration versions
     History(ApiArguments),
-    /// Show one version: what it changed, and its text
+    /// Show a version's changes and its cluster.yaml
     Show(VersionArguments),
-    /// Go back to a version
+    /// Roll back to an earlier version
     Rollback(RollbackArguments),
     /// Print the JSON Schema of cluster.yaml, for editors
     Schema,
 }
 
-/// One version.
+/// Arguments of commands that act on one configuration version.
 #[derive(Args, Clone, Debug)]
 pub struct VersionArguments {
-    /// Its number
+    /// Version number
     #[arg(env = "SHARDLINE_VERSION")]
     pub version: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline config rollback`.
+/// Arguments of `shardline config rollback`.
 #[derive(Args, Clone, Debug)]
 pub struct RollbackArguments {
-    /// The version to go back to
+    /// Version number to roll back to
     #[arg(env = "SHARDLINE_VERSION")]
     pub version: u64,
-    /// How it is applied.
+    /// Options for applying the changes.
     #[command(flatten)]
     pub how: HowArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

@@ -1,29 +1,29 @@
-//! Asks a person before something is done that cannot be taken back, or takes long to.
+//! Asks for confirmation before an operation that is irreversible or slow to undo.
 
 use super::operator_arguments::ConsentArguments;
 use shardline_admin::exit::{Failure, Reason};
 use std::io::{IsTerminal, Write};
 
-/// Whether a person agrees: by `--yes`, or by typing `word`.
+/// Succeeds if `--yes` was given or the operator types `word`. `what` is a verb phrase.
 ///
 /// # Errors
-/// Nobody is there to ask, or the answer is another one.
+/// Standard input is not a terminal, or the answer does not match.
 pub(super) fn ask(what: &str, word: &str, consent: ConsentArguments) -> Result<(), Failure> {
     if consent.yes {
         return Ok(());
     }
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::new(Reason::Usage, format!("nobody is there to agree to {what}"))
-            .hint("say --yes"));
+        return Err(Failure::new(Reason::Usage, format!("confirmation required to {what}"))
+            .hint("pass --yes to confirm"));
     }
-    eprint!("This will {what}. Type {word} to go on: ");
+    eprint!("This will {what}. Type {word} to continue: ");
     std::io::stderr().flush().ok();
     let mut answer = String::new();
-    std::io::stdin()
-        .read_line(&mut answer)
-        .map_err(|error| Failure::new(Reason::Failed, format!("reading the answer: {error}")))?;
+    std::io::stdin().read_line(&mut answer).map_err(|error| {
+        Failure::new(Reason::Failed, format!("cannot read the confirmation: {error}"))
+    })?;
     match answer.trim() == word {
         true => Ok(()),
-        false => Err(Failure::new(Reason::Usage, "not agreed to; nothing was done")),
+        false => Err(Failure::new(Reason::Usage, "not confirmed; nothing was changed")),
     }
 }

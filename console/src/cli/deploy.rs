@@ -1,5 +1,5 @@
-//! `shardline cluster check`, `deploy`, `upgrade` and `rollback`, what hosts are asked by them, and
-//! `shardline api`.
+//! The deployment commands (`shardline cluster check`, `deploy`, `upgrade` and `rollback`), the
+//! `shardline host` commands that they run on each host, and `shardline api`.
 
 use super::{
     configuration, consent,
@@ -33,22 +33,22 @@ use shardline_operations::{
 };
 use std::{collections::BTreeMap, env, io::Read, path::Path};
 
-/// The longest order or body, in bytes.
+/// Maximum size in bytes of a host request or API request body on standard input.
 const INPUT_BYTES_MAX: u64 = 16 << 20;
 
-/// `shardline cluster check`.
+/// Runs `shardline cluster check`.
 pub(super) async fn check(arguments: &HostsArguments) -> Result<(), Failure> {
     let (_, rollout) = begin(arguments).await?;
     rollout.described().iter().for_each(|line| println!("  {line}"));
     rollout.check()?;
     println!(
-        "✓ the cluster can be there: shardline cluster deploy -f {}",
+        "✓ all hosts passed the checks; next: shardline cluster deploy -f {}",
         arguments.file.display()
     );
     Ok(())
 }
 
-/// `shardline cluster deploy`.
+/// Runs `shardline cluster deploy`.
 pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
     rollout.described().iter().for_each(|line| println!("  {line}"));
@@ -59,8 +59,11 @@ pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     }
     let mut passwords = file.users.values().filter_map(|user| user.value.password.as_deref());
     if rollout.is_new() && !passwords.any(|password| !password.is_empty()) {
-        return Err(Failure::new(Reason::Usage, "nobody could log in: users has no password")
-            .hint("users: {app: {password: \"${APP_PASSWORD}\"}}"));
+        return Err(Failure::new(
+            Reason::Usage,
+            "cannot deploy a new cluster: no account under users has a password",
+        )
+        .hint("add an account, such as users: {app: {password: \"${APP_PASSWORD}\"}}"));
     }
     let mut first = seed_of(&file)?;
     layout::with_sockets(&mut first.shards, &layout_of(&file, &arguments.hosts.file)?);
@@ -76,23 +79,23 @@ pub(super) async fn deploy(arguments: &DeployArguments) -> Result<(), Failure> {
     let link: LinkView = api.call("/api/v1/login-links", &serde_json::json!({})).await?;
     let proxies = rollout.proxies();
     let user = file.users.keys().next().map_or("root", String::as_str);
-    println!("\n✓ {} runs on {} hosts", file.name(), file.hosts.len());
+    println!("\n✓ {} is running on {} hosts", file.name(), file.hosts.len());
     for proxy in &proxies {
         println!("SQL      mariadb -h {} -P {} -u {user} -p", proxy.ip(), proxy.port());
     }
     if let Some(console) = proxies.first() {
         let port = crate::deploy::plan::CONSOLE_PORT;
         println!(
-            "Console  https://{}:{port}/?login={}  (once, within 15 minutes)",
+            "Console  https://{}:{port}/?login={}  (single use, expires in 15 minutes)",
             console.ip(),
             link.link
         );
     }
-    println!("Commands are run on any host: shardline status, shardline inspect run");
+    println!("Run commands on any host: shardline status, shardline inspect run");
     Ok(())
 }
 
-/// The hosts of each zone that the file names.
+/// Groups the file's host addresses by zone.
 fn zones_of(file: &ClusterFile) -> BTreeMap<String, Vec<String>> {
     let mut zones = BTreeMap::<String, Vec<String>>::new();
     for host in file.hosts.values() {
@@ -103,7 +106,7 @@ fn zones_of(file: &ClusterFile) -> BTreeMap<String, Vec<String>> {
     zones
 }
 
-/// Applies what the file says of databases, tables, users and limits, as `shardline apply` does.
+/// Applies the file's databases, tables, users and limits, as `shardline apply` does.
 async fn configure(api: &Remote, arguments: &DeployArguments) -> Result<(), Failure> {
     let path = &arguments.hosts.file;
     let config = configuration::request(&config::text_of(path)?, path, false)?;
@@ -111,7 +114,7 @@ async fn configure(api: &Remote, arguments: &DeployArguments) -> Result<(), Fail
     let how = &arguments.how;
     println!("{}", configuration::described(&plan));
     if plan.steps.iter().any(|step| step.is_applied(how.move_data) && step.destroys) {
-        consent::ask("lose what cannot be taken back by a rollback", "apply", how.consent)?;
+        consent::ask("make changes that a rollback cannot undo", "apply", how.consent)?;
     }
     let (seen, message) = (Some(plan.steps), how.message.clone());
     let request = ApplyRequest { config, seen, move_data: how.move_data, message };
@@ -120,37 +123,40 @@ async fn configure(api: &Remote, arguments: &DeployArguments) -> Result<(), Fail
     configuration::ended(made)
 }
 
-/// `shardline cluster upgrade`.
+/// Runs `shardline cluster upgrade`.
 pub(super) async fn upgrade(arguments: &ReplaceArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
-    if agreed(&file, arguments, &rollout, "restart every proxy and metadata node, one by one")? {
+    if agreed(&file, arguments, &rollout, "restart every proxy and metadata node, one at a time")? {
         rollout.upgrade().await?;
-        println!("✓ all hosts run the new build; to undo that: shardline cluster rollback");
+        println!("✓ all hosts run the new build; to undo: shardline cluster rollback");
         println!("  to enable its new features, run on any host: shardline cluster finalize");
     }
     Ok(())
 }
 
-/// `shardline cluster rollback`.
+/// Runs `shardline cluster rollback`.
 pub(super) async fn roll_back(arguments: &ReplaceArguments) -> Result<(), Failure> {
     let (file, rollout) = begin(&arguments.hosts).await?;
-    if agreed(&file, arguments, &rollout, "go back to the version before, host by host")? {
+    if agreed(&file, arguments, &rollout, "roll back to the previous build, one host at a time")? {
         rollout.roll_back().await?;
-        println!("✓ all hosts run what they ran before");
+        println!("✓ all hosts run the previous build");
     }
     Ok(())
 }
 
-/// `shardline cluster set-nodes`.
+/// Runs `shardline cluster set-nodes`.
 pub(super) async fn set_nodes(arguments: &NodesArguments) -> Result<(), Failure> {
     let wanted = super::meta::members(&arguments.nodes)?;
     let mut config = ClientConfig::new(arguments.meta.clone());
     config.tls = arguments.tls.files();
     let meta = MetaClient::connect(config, &Shutdown::new()).await.map_err(|error| {
-        Failure::new(Reason::Unavailable, format!("the metadata service: {}", chain(&error)))
+        Failure::new(
+            Reason::Unavailable,
+            format!("cannot connect to the metadata service: {}", chain(&error)),
+        )
     })?;
     members::set(&meta, &wanted).await?;
-    println!("✓ {} metadata nodes; those that are not among them can be stopped", wanted.len());
+    println!("✓ the cluster has {} metadata nodes; any others can now be stopped", wanted.len());
     Ok(())
 }
 
@@ -170,7 +176,7 @@ fn agreed(
     Ok(true)
 }
 
-/// Reads the file, and brings the program to its hosts.
+/// Reads `cluster.yaml` and copies the binary to its hosts.
 async fn begin(arguments: &HostsArguments) -> Result<(ClusterFile, Rollout), Failure> {
     let path = &arguments.file;
     let file = config::load(path, |name| env::var(name).ok())?;
@@ -193,7 +199,7 @@ fn seed_of(file: &ClusterFile) -> Result<Seed, Failure> {
     seed::of_servers(file).map_err(|message| Failure::new(Reason::Usage, message))
 }
 
-/// `shardline host`: answers are JSON.
+/// Runs `shardline host`, which prints its results as JSON.
 pub(super) fn host(verb: &HostVerb) -> Result<(), Failure> {
     match verb {
         HostVerb::Look => print_json(&facts::look(&order()?)?),
@@ -225,31 +231,41 @@ pub(super) fn host(verb: &HostVerb) -> Result<(), Failure> {
     }
 }
 
-/// What standard input says.
+/// Parses the JSON request on standard input.
 fn order<T: DeserializeOwned>() -> Result<T, Failure> {
-    let wrong = |why: String| Failure::new(Reason::Usage, format!("standard input: {why}"));
+    let wrong = |why: String| {
+        Failure::new(Reason::Usage, format!("invalid request on standard input: {why}"))
+    };
     serde_json::from_slice(&input()?).map_err(|error| wrong(error.to_string()))
 }
 
 fn input() -> Result<Vec<u8>, Failure> {
     let mut text = Vec::new();
     let read = std::io::stdin().take(INPUT_BYTES_MAX).read_to_end(&mut text);
-    read.map_err(|error| Failure::new(Reason::Unavailable, format!("standard input: {error}")))?;
+    read.map_err(|error| {
+        Failure::new(Reason::Unavailable, format!("cannot read standard input: {error}"))
+    })?;
     Ok(text)
 }
 
-/// `shardline api`.
+/// Runs `shardline api`.
 pub(super) async fn call(arguments: &CallArguments) -> Result<(), Failure> {
     let method = arguments.method.to_ascii_uppercase();
     let body = match method.as_str() {
         "GET" | "DELETE" => Vec::new(),
         "POST" | "PUT" | "PATCH" => input()?,
         other => {
-            return Err(Failure::new(Reason::Usage, format!("{other} is no method of the API")));
+            return Err(Failure::new(
+                Reason::Usage,
+                format!("unsupported HTTP method {other}; use GET, POST, PUT, PATCH or DELETE"),
+            ));
         }
     };
     if !Path::new(&arguments.path).is_absolute() {
-        return Err(Failure::new(Reason::Usage, "a path begins with /, as /api/v1/shards"));
+        return Err(Failure::new(
+            Reason::Usage,
+            "the path must start with /, such as /api/v1/shards",
+        ));
     }
     let api = client_of(&arguments.place)?;
     let answer: serde_json::Value = api.call(&method, &arguments.path, body).await?;

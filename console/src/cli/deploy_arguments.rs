@@ -1,4 +1,4 @@
-//! What can be written on the command line about clusters on other machines.
+//! Command-line arguments for deploying clusters to remote hosts.
 
 use super::{
     configuration_arguments::HowArguments,
@@ -7,10 +7,10 @@ use super::{
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
-/// Which hosts, and how to get there.
+/// Selects the hosts and how to reach them.
 #[derive(Args, Clone, Debug)]
 pub struct HostsArguments {
-    /// The cluster.yaml that names the hosts
+    /// Path to the cluster.yaml that lists the hosts
     #[arg(
         short,
         long,
@@ -19,54 +19,54 @@ pub struct HostsArguments {
         default_value = "cluster.yaml"
     )]
     pub file: PathBuf,
-    /// The program that the hosts are to run [default: this one]
+    /// Shardline binary to install on the hosts [default: this binary]
     #[arg(long, env = "SHARDLINE_PROGRAM", value_name = "FILE")]
     pub program: Option<PathBuf>,
-    /// A configuration for ssh other than the usual
+    /// Use this SSH configuration file instead of the default
     #[arg(long, env = "SHARDLINE_SSH_CONFIG", value_name = "FILE")]
     pub ssh_config: Option<PathBuf>,
 }
 
-/// `shardline cluster deploy`.
+/// Arguments of `shardline cluster deploy`.
 #[derive(Args, Clone, Debug)]
 pub struct DeployArguments {
-    /// The hosts.
+    /// Host selection and SSH options.
     #[command(flatten)]
     pub hosts: HostsArguments,
-    /// How the file's configuration is applied.
+    /// Options for applying the file's configuration.
     #[command(flatten)]
     pub how: HowArguments,
 }
 
-/// `shardline cluster upgrade` and `rollback`.
+/// Arguments of `shardline cluster upgrade` and `rollback`.
 #[derive(Args, Clone, Debug)]
 pub struct ReplaceArguments {
-    /// The hosts.
+    /// Host selection and SSH options.
     #[command(flatten)]
     pub hosts: HostsArguments,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
 }
 
-/// `shardline cluster finalize`.
+/// Arguments of `shardline cluster finalize`.
 #[derive(Args, Clone, Debug)]
 pub struct FinalizeArguments {
-    /// Whether the operator has confirmed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline cluster set-nodes`.
+/// Arguments of `shardline cluster set-nodes`.
 #[derive(Args, Clone, Debug)]
 pub struct NodesArguments {
-    /// All metadata nodes from now on: N=HOST:PORT each. New ones run already and have new numbers
+    /// Complete new membership, each as N=HOST:PORT; new nodes must be running and use new ids
     #[arg(env = "SHARDLINE_PEERS", value_name = "NODE", value_delimiter = ',', required = true)]
     pub nodes: Vec<String>,
-    /// Metadata nodes that are there: HOST:PORT, separated by commas
+    /// Comma-separated current metadata nodes, each as HOST:PORT
     #[arg(
         long,
         env = "SHARDLINE_META",
@@ -75,52 +75,52 @@ pub struct NodesArguments {
         required = true
     )]
     pub meta: Vec<String>,
-    /// Mutual TLS towards them.
+    /// Mutual TLS options for connecting to the metadata nodes.
     #[command(flatten)]
     pub tls: super::arguments::MetaTlsArguments,
 }
 
-/// `shardline host`: what a host is asked by `shardline cluster deploy`. Orders are read from standard input.
+/// Subcommands of `shardline host`, run by `cluster deploy` with a request on standard input.
 #[derive(Clone, Debug, Subcommand)]
 pub enum HostVerb {
-    /// Say what the machine is like
+    /// Print facts about this host
     Look,
-    /// Write its files
+    /// Write this host's configuration files and systemd units
     Write,
-    /// Say the secrets of the cluster
+    /// Print the cluster's secrets
     Secrets,
     /// Start processes
     Start,
-    /// Wait until every metadata node has everything
+    /// Wait until every metadata node has caught up
     Settle,
-    /// Make the metadata nodes that the host knows of the cluster's
+    /// Set the cluster's metadata nodes to those in this host's plan
     Members,
-    /// End processes for good
+    /// Stop and disable processes
     End,
-    /// Write the first catalog
+    /// Bootstrap the catalog
     Sow,
     /// Print the cluster version
     ClusterVersion,
     /// Print the newest cluster version that this build supports
     SupportedVersion,
-    /// Become a database server
+    /// Run a database server in place of this process
     Server {
-        /// Its name
+        /// Server name
         #[arg(env = "SHARDLINE_SERVER")]
         name: String,
     },
 }
 
-/// `shardline api`.
+/// Arguments of `shardline api`.
 #[derive(Args, Clone, Debug)]
 pub struct CallArguments {
-    /// GET, POST, PUT or DELETE; all but GET and DELETE read a body from standard input
+    /// HTTP method: GET, POST, PUT or DELETE; POST and PUT read the body from standard input
     #[arg(env = "SHARDLINE_METHOD")]
     pub method: String,
-    /// The path, as `/api/v1/shards`; `/openapi.json` has all
+    /// Request path, such as `/api/v1/shards`; `/openapi.json` lists all paths
     #[arg(env = "SHARDLINE_PATH")]
     pub path: String,
-    /// The cluster.
+    /// Connection options.
     #[command(flatten)]
     pub place: super::operator_arguments::PlaceArguments,
 }

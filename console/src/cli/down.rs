@@ -1,5 +1,5 @@
-//! `shardline down`: stops the process that runs a folder's cluster, and removes the
-//! folder when asked to.
+//! The `shardline down` command: stops the process that runs a local cluster and, with `--purge`,
+//! removes the cluster's directory.
 
 use super::arguments::DownArguments;
 use rustix::process::Signal;
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 const STOP_WAIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Stops, and removes with `--purge`.
+/// Stops the cluster, and deletes its data if `--purge` is given.
 pub(super) fn run(arguments: &DownArguments) -> Result<(), Failure> {
     let dir = &arguments.dir.dir;
     let Some(folder) = Folder::open(dir)? else {
-        println!("nothing to stop: {} is no folder of shardline", dir.display());
+        println!("nothing to stop: {} is not a Shardline cluster directory", dir.display());
         return Ok(());
     };
     super::runtime("down", 1)?.block_on(async {
@@ -26,7 +26,7 @@ pub(super) fn run(arguments: &DownArguments) -> Result<(), Failure> {
         for shard in folder.state()?.iter().flat_map(|state| &state.shards) {
             for pid in leftover::end_all(&folder.shard_data(&shard.name)).await? {
                 println!(
-                    "✓ stopped the server of {} (pid {pid}), left by an earlier run",
+                    "✓ stopped the server of {} (pid {pid}), left over from an earlier run",
                     shard.name
                 );
             }
@@ -40,13 +40,17 @@ pub(super) fn run(arguments: &DownArguments) -> Result<(), Failure> {
         if left.is_empty() {
             println!("✓ removed {}", root.display());
         } else {
-            println!("✓ removed our files in {}; left: {}", root.display(), left.join(", "));
+            println!(
+                "✓ removed the cluster's files from {}; kept: {}",
+                root.display(),
+                left.join(", ")
+            );
         }
         Ok(())
     })
 }
 
-/// Stops the running process, if any, and takes its place so that no other one starts.
+/// Stops the running process, if any, and takes the directory lock so that no other can start.
 async fn stop(folder: &Folder) -> Result<FolderLock, Failure> {
     if let Some(lock) = folder.lock()? {
         println!("✓ not running");
@@ -60,7 +64,7 @@ async fn stop(folder: &Folder) -> Result<FolderLock, Failure> {
             println!("✓ stopped{pid} in {:.1} s", begun.elapsed().as_secs_f32());
             return Ok(lock);
         }
-        // The state may appear a moment after the lock.
+        // The run state may be written shortly after the lock is taken.
         if asked.is_none()
             && let Some(run) = folder.run_state()?
         {
@@ -69,10 +73,11 @@ async fn stop(folder: &Folder) -> Result<FolderLock, Failure> {
         }
         tokio::time::sleep(POLL).await;
     }
-    let who = asked.map_or_else(|| "a process".to_owned(), |pid| format!("process {pid}"));
+    let who =
+        asked.map_or_else(|| "the cluster process".to_owned(), |pid| format!("process {pid}"));
     Err(Failure::new(
         Reason::TimedOut,
-        format!("{who} has not stopped in {} s", STOP_WAIT.as_secs()),
+        format!("{who} did not stop within {} s", STOP_WAIT.as_secs()),
     )
-    .hint("look at its log; `kill -9` is safe for the data, servers recover"))
+    .hint("check its log; `kill -9` is safe because the servers run crash recovery"))
 }

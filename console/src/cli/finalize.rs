@@ -1,4 +1,4 @@
-//! `shardline cluster finalize`.
+//! The `shardline cluster finalize` command.
 
 use super::{
     arguments::Output, consent, deploy_arguments::FinalizeArguments, job, shard::client_of,

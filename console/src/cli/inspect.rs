@@ -1,4 +1,4 @@
-//! `shardline inspect`.
+//! The `shardline inspect` command.
 
 use super::{
     access::{escaped, shown},
@@ -28,7 +28,6 @@ use shardline_operations::{
     view::Listing,
 };
 
-/// Runs one verb.
 pub(super) async fn run(verb: &InspectVerb) -> Result<(), Failure> {
     match verb {
         InspectVerb::Run(arguments) => inspect(arguments).await,
@@ -61,9 +60,10 @@ async fn schedule(verb: &InspectScheduleVerb) -> Result<(), Failure> {
     let view: InspectionScheduleView = view;
     shown(&view, api.output, || match (view.schedule, view.next_unix_s) {
         (Some(schedule), Some(next)) => {
-            format!("An inspection every {} h, the next one at {}", schedule.every_h, moment(next))
+            format!("Inspections run every {} h; the next is at {}", schedule.every_h, moment(next))
         }
-        _ => "The cluster does not inspect itself: shardline inspect schedule set".to_owned(),
+        _ => "No inspections are scheduled. To add a schedule: shardline inspect schedule set"
+            .to_owned(),
     })
 }
 
@@ -77,7 +77,7 @@ async fn inspect(arguments: &InspectArguments) -> Result<(), Failure> {
 async fn list(api: &ApiArguments) -> Result<(), Failure> {
     let all: Listing<ReportLine> = client(api)?.get("/api/v1/inspections").await?;
     shown(&all, api.output, || {
-        let mut table = table(&["INSPECTION", "WHEN", "CHECKS", "HIGH", "MEDIUM", "LOW"]);
+        let mut table = table(&["INSPECTION", "TIME", "CHECKS", "HIGH", "MEDIUM", "LOW"]);
         for one in &all.items {
             let counts = [one.checks, one.high, one.medium, one.low].map(|count| count.to_string());
             table.add_row([one.id.to_string(), moment(one.unix_s)].into_iter().chain(counts));
@@ -108,7 +108,7 @@ async fn diff(arguments: &DiffArguments) -> Result<(), Failure> {
         lines.extend(found.appeared.iter().map(|one| line('+', one)));
         lines.extend(found.gone.iter().map(|one| line('-', one)));
         let (new, gone) = (found.appeared.len(), found.gone.len());
-        lines.push(format!("{new} new · {gone} gone · {} as before", found.stayed));
+        lines.push(format!("{new} new · {gone} resolved · {} unchanged", found.stayed));
         lines.join("\n")
     })
 }
@@ -117,7 +117,7 @@ async fn checks(arguments: &ChecksArguments) -> Result<(), Failure> {
     let path = format!("/api/v1/checks?lang={}", arguments.lang.name());
     let all: Listing<CheckView> = client(&arguments.api)?.get(&path).await?;
     shown(&all, arguments.api.output, || {
-        let mut table = table(&["CHECK", "LEVEL", "WHAT IS WRONG", "WHAT COMES OF IT"]);
+        let mut table = table(&["CHECK", "LEVEL", "PROBLEM", "IMPACT"]);
         for one in &all.items {
             table.add_row([&one.id, one.level.name(), &one.title, &one.impact]);
         }
@@ -125,7 +125,7 @@ async fn checks(arguments: &ChecksArguments) -> Result<(), Failure> {
     })
 }
 
-/// Prints a report, and ends with 2 when it is worse than it may be.
+/// Prints a report. Fails with exit code 2 if a finding reaches the `--fail-on` level.
 fn print(report: &Report, format: FormatArguments, output: Output) -> Result<(), Failure> {
     let usual = match output {
         Output::Table => ReportFormat::Text,
@@ -143,7 +143,7 @@ fn print(report: &Report, format: FormatArguments, output: Output) -> Result<(),
     };
     let bad = Level::ALL.into_iter().filter(|level| *level >= limit);
     let count: u64 = bad.map(|level| report.count(level)).sum();
-    let message = format!("{count} findings are {limit} or worse");
+    let message = format!("{count} findings of severity {limit} or higher");
     Err(Failure::new(Reason::Findings, message))
 }
 
@@ -171,7 +171,9 @@ fn text(report: &Report, lang: LanguageArgument) -> String {
         let place = document::place(one.fix.place).in_language(language);
         lines.push(format!("  - {}: {}\n    {place}: {}", one.subject, one.evidence, one.fix.text));
     }
-    lines.extend(report.left_out.iter().map(|(check, count)| format!("+ {count} of {check}")));
+    lines.extend(
+        report.left_out.iter().map(|(check, count)| format!("+ {count} more findings of {check}")),
+    );
     lines.extend(report.unseen.iter().map(|why| format!("! {why}")));
     let counts = Level::ALL.map(|level| format!("{} {level}", report.count(level)));
     lines.push(format!("\n{}", counts.join(" · ")));

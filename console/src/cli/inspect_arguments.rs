@@ -1,78 +1,78 @@
-//! What can be written on the command line about inspections.
+//! Command-line arguments for inspections.
 
 use super::operator_arguments::ApiArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use shardline_monitor::inspection::{Language, Level};
 
-/// `shardline inspect`.
+/// Subcommands of `shardline inspect`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum InspectVerb {
-    /// Inspect the cluster now
+    /// Run the health checks and print a report
     Run(InspectArguments),
-    /// Show the reports that are kept
+    /// List stored reports
     List(ApiArguments),
-    /// Show a report
+    /// Show a stored report
     Show(ReportArguments),
-    /// Show what has changed between two reports
+    /// Compare two reports
     Diff(DiffArguments),
-    /// Show all that is looked for
+    /// List all available checks
     Checks(ChecksArguments),
-    /// Inspections that the cluster makes by itself
+    /// Manage scheduled inspections
     #[command(subcommand)]
     Schedule(InspectScheduleVerb),
 }
 
-/// `shardline inspect schedule`.
+/// Subcommands of `shardline inspect schedule`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum InspectScheduleVerb {
-    /// Say when the next one is
+    /// Show the schedule and the time of the next inspection
     Show(ApiArguments),
-    /// Inspect again and again
+    /// Schedule recurring inspections
     Set(InspectScheduleArguments),
-    /// End that; the reports stay
+    /// Remove the schedule and keep the reports
     Remove(ApiArguments),
 }
 
-/// `shardline inspect schedule set`.
+/// Arguments of `shardline inspect schedule set`.
 #[derive(Args, Clone, Debug)]
 pub struct InspectScheduleArguments {
-    /// Hours from one to the next
+    /// Hours between inspections
     #[arg(long, env = "SHARDLINE_EVERY_H", value_name = "HOURS", default_value = "24")]
     pub every_h: u32,
-    /// When one of them is made (UTC)
+    /// Time of day (UTC) of one inspection; the others follow at --every-h intervals
     #[arg(long, env = "SHARDLINE_AT", value_name = "HH:MM", default_value = "03:00")]
     pub at: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// The form of a report.
+/// Output format of an inspection report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ReportFormat {
-    /// A table, for people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
-    /// A file that prints well.
+    /// A printable HTML page.
     Html,
 }
 
-/// How a report is shown.
+/// Options for printing an inspection report.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct FormatArguments {
-    /// text, json or html [default: as --output says]
+    /// Report format: text, json or html [default: follows --output]
     #[arg(long, env = "SHARDLINE_FORMAT", value_name = "FORMAT")]
     pub format: Option<ReportFormat>,
-    /// en or zh
+    /// Output language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// End with 2 when there are findings of this level or a worse one: high, medium or low
+    /// Exit with status 2 on findings of this severity or higher: high, medium or low
     #[arg(long, env = "SHARDLINE_FAIL_ON", value_name = "LEVEL")]
     pub fail_on: Option<Level>,
 }
 
-/// A language, as it is written.
+/// Value of a `--lang` option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LanguageArgument {
     /// English.
@@ -82,7 +82,7 @@ pub enum LanguageArgument {
 }
 
 impl LanguageArgument {
-    /// As the API has it.
+    /// Returns the language code used by the API.
     pub fn name(self) -> &'static str {
         match self {
             LanguageArgument::En => "en",
@@ -90,7 +90,7 @@ impl LanguageArgument {
         }
     }
 
-    /// The language.
+    /// Converts the argument to a [`Language`].
     pub fn language(self) -> Language {
         match self {
             LanguageArgument::En => Language::English,
@@ -99,58 +99,58 @@ impl LanguageArgument {
     }
 }
 
-/// `shardline inspect run`.
+/// Arguments of `shardline inspect run`.
 #[derive(Args, Clone, Debug)]
 pub struct InspectArguments {
-    /// Make these checks alone, separated by commas
+    /// Run only these checks (comma-separated ids)
     #[arg(long, env = "SHARDLINE_ONLY", value_name = "CHECKS", value_delimiter = ',')]
     pub only: Vec<String>,
-    /// How to show it.
+    /// Report format options.
     #[command(flatten)]
     pub format: FormatArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline inspect show`.
+/// Arguments of `shardline inspect show`.
 #[derive(Args, Clone, Debug)]
 pub struct ReportArguments {
-    /// Its number
+    /// Report id
     #[arg(env = "SHARDLINE_INSPECTION", default_value = "latest")]
     pub id: String,
-    /// How to show it.
+    /// Report format options.
     #[command(flatten)]
     pub format: FormatArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline inspect diff`.
+/// Arguments of `shardline inspect diff`.
 #[derive(Args, Clone, Debug)]
 pub struct DiffArguments {
-    /// The older one [default: the one before the newer one]
+    /// Id of the older report [default: the one before the newer report]
     #[arg(env = "SHARDLINE_FROM")]
     pub from: Option<String>,
-    /// The newer one [default: the latest]
+    /// Id of the newer report [default: the latest]
     #[arg(env = "SHARDLINE_TO")]
     pub to: Option<String>,
-    /// en or zh
+    /// Output language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline inspect checks`.
+/// Arguments of `shardline inspect checks`.
 #[derive(Args, Clone, Debug)]
 pub struct ChecksArguments {
-    /// en or zh
+    /// Output language: en or zh
     #[arg(long, env = "SHARDLINE_LANG", value_name = "LANGUAGE", default_value = "en")]
     pub lang: LanguageArgument,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

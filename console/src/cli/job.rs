@@ -1,5 +1,5 @@
-//! `shardline job`, and how a job is watched: a bar on a terminal, lines otherwise. Ctrl-C ends the
-//! watching, never the job.
+//! The `shardline job` command and job watching: a progress bar on a terminal, otherwise progress
+//! lines. Ctrl-C stops watching but never stops the job.
 
 use super::{
     arguments::Output,
@@ -19,16 +19,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
+/// Interval between status polls.
 const LOOK_PAUSE: Duration = Duration::from_millis(300);
-/// Between two lines where there is no terminal.
+/// Interval between progress lines when standard error is not a terminal.
 const LINE_PAUSE: Duration = Duration::from_secs(10);
-/// Signs of the bar.
+/// Width of the progress bar in characters.
 const BAR: usize = 24;
-/// Looks in a row that may fail.
+/// Maximum number of consecutive failed polls.
 const FAILURES_MAX: u32 = 20;
 
-/// Runs one verb.
 pub(super) async fn run(verb: &JobVerbArguments) -> Result<(), Failure> {
     match verb {
         JobVerbArguments::List(arguments) => {
@@ -64,12 +63,10 @@ pub(super) async fn run(verb: &JobVerbArguments) -> Result<(), Failure> {
     }
 }
 
-/// One job.
 pub(super) async fn find(api: &ApiClient, id: u64) -> Result<JobView, Failure> {
     api.get(&format!("/api/v1/jobs/{id}")).await
 }
 
-/// Prints a job.
 pub(super) fn print(job: &JobView, output: Output) -> Result<(), Failure> {
     match output {
         Output::Json => print_json(job),
@@ -80,7 +77,6 @@ pub(super) fn print(job: &JobView, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Prints a value as JSON.
 pub(super) fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     let text =
         serde_json::to_string_pretty(value).map_err(|error| Failure::new(Reason::Failed, error))?;
@@ -88,7 +84,7 @@ pub(super) fn print_json(value: &impl Serialize) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Shows a job until it stands still: it is over, has failed, is paused, or a person has to decide.
+/// Shows a job's progress until it ends, fails, is paused or needs an operator's decision.
 pub(super) async fn watch(
     api: &ApiClient,
     id: u64,
@@ -100,7 +96,7 @@ pub(super) async fn watch(
         if output == Output::Json {
             return print_json(&job);
         }
-        println!("job {id} has begun: {} · shardline rebalance watch {id}", job.summary);
+        println!("job {id} started: {} · shardline rebalance watch {id}", job.summary);
         return Ok(());
     }
     let job = until_still_or_left(api, id, wait.timeout_s).await?;
@@ -108,7 +104,7 @@ pub(super) async fn watch(
     has_succeeded(&job)
 }
 
-/// Waits for jobs that end by themselves.
+/// Waits for jobs that finish without operator action.
 pub(super) async fn wait_for_all(
     api: &ApiClient,
     ids: &[u64],
@@ -120,7 +116,7 @@ pub(super) async fn wait_for_all(
     Ok(())
 }
 
-/// A job that stands still; Ctrl-C leaves it alone.
+/// Waits until a job stops advancing or the user presses Ctrl-C, which leaves it running.
 async fn until_still_or_left(
     api: &ApiClient,
     id: u64,
@@ -131,7 +127,7 @@ async fn until_still_or_left(
         watched = until_still(api, id, timeout_s) => watched,
         _ = interrupt => {
             eprintln!();
-            Err(Failure::new(Reason::Detached, format!("job {id} keeps running"))
+            Err(Failure::new(Reason::Detached, format!("stopped watching; job {id} is still running"))
                 .hint(format!("shardline job wait {id}")))
         }
     }
@@ -142,7 +138,7 @@ fn has_succeeded(job: &JobView) -> Result<(), Failure> {
     match job.phase.as_str() {
         "failed" => {
             let why = job.last_error.as_deref().unwrap_or("see its log");
-            Err(Failure::new(Reason::Failed, format!("job {id} has failed: {why}"))
+            Err(Failure::new(Reason::Failed, format!("job {id} failed: {why}"))
                 .hint(job.next_steps.join(" · ")))
         }
         _ => Ok(()),
@@ -156,7 +152,7 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
     loop {
         let job = match find(api, id).await {
             Ok(job) => job,
-            // The process may be starting again.
+            // The proxy may be restarting.
             Err(failure) if failure.reason == Reason::Unavailable && failures < FAILURES_MAX => {
                 failures += 1;
                 tokio::time::sleep(LOOK_PAUSE * failures).await;
@@ -185,7 +181,7 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
             return Err(Failure::new(
                 Reason::TimedOut,
                 format!(
-                    "job {id} is {} after {} s; it keeps running",
+                    "job {id} is in phase '{}' after the {} s timeout; it is still running",
                     job.phase,
                     begun.elapsed().as_secs()
                 ),
@@ -196,7 +192,7 @@ async fn until_still(api: &ApiClient, id: u64, timeout_s: Option<u64>) -> Result
     }
 }
 
-/// Whether nothing more happens without a person.
+/// Returns whether the job has ended or needs operator action to advance.
 fn is_still(job: &JobView) -> bool {
     let goes_on = match job.phase.as_str() {
         "ready" => job.wish != "ready",
@@ -220,7 +216,8 @@ fn bar(job: &JobView) {
 }
 
 fn list(jobs: &[JobView]) {
-    let mut table = table(&["JOB", "WHAT", "PHASE", "DONE", "ROWS", "LONGEST PAUSE", "LAST ERROR"]);
+    let mut table =
+        table(&["JOB", "SUMMARY", "PHASE", "PROGRESS", "ROWS", "LONGEST PAUSE", "LAST ERROR"]);
     for job in jobs {
         let pause = job.pause_ms.map_or_else(|| "-".to_owned(), |pause| format!("{pause} ms"));
         table.add_row([

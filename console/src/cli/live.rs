@@ -1,4 +1,5 @@
-//! `shardline cluster`, `database`, `table`, `session`, `txn`, `explain` and `sql-stats`.
+//! The `shardline cluster`, `database`, `table`, `session`, `txn`, `explain` and `sql-stats`
+//! commands.
 
 use super::{
     access::{escaped, shown},
@@ -31,7 +32,7 @@ use shardline_operations::{
     view::Listing,
 };
 
-/// How many characters of a statement a table shows.
+/// Maximum number of characters of SQL text shown in a table cell.
 const TEXT_CHARS: usize = 80;
 
 fn maybe(value: Option<impl ToString>) -> String {
@@ -46,7 +47,6 @@ fn us(us: Option<u64>) -> String {
     us.map_or_else(|| "-".to_owned(), |us| format!("{:.2} ms", us as f64 / 1e3))
 }
 
-/// Rows under a header.
 fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = table(header);
     for row in rows {
@@ -55,7 +55,7 @@ fn rows(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String 
     table.to_string()
 }
 
-/// `shardline cdc`.
+/// Runs `shardline cdc`.
 pub(super) async fn streams(verb: &StreamVerb) -> Result<(), Failure> {
     let StreamVerb::Endpoints(api) = verb;
     let all: Listing<StreamView> = client(api)?.get("/api/v1/streams").await?;
@@ -65,11 +65,11 @@ pub(super) async fn streams(verb: &StreamVerb) -> Result<(), Failure> {
             let (shard, address) = (stream.shard.clone(), stream.address.clone());
             vec![shard, address, maybe(gtid), maybe(stream.place.as_ref())]
         };
-        rows(&["SHARD", "SERVER", "GTID", "PLACE"], all.items.iter().map(row))
+        rows(&["SHARD", "SERVER", "GTID", "BINLOG POSITION"], all.items.iter().map(row))
     })
 }
 
-/// `shardline cluster`.
+/// Runs `shardline cluster`.
 pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
     match verb {
         ClusterVerb::Show(api) => {
@@ -142,7 +142,7 @@ pub(super) async fn cluster(verb: &ClusterVerb) -> Result<(), Failure> {
                         maybe(one.days_left),
                     ]
                 };
-                let header = ["SHARD", "SERVER", "DISK", "FREE", "GROWS A DAY", "DAYS LEFT"];
+                let header = ["SHARD", "SERVER", "DISK", "FREE", "GROWTH/DAY", "DAYS LEFT"];
                 rows(&header, all.items.iter().map(row))
             })
         }
@@ -168,7 +168,7 @@ fn summary(cluster: &ClusterView) -> String {
         text.push_str(&format!("  {}: {}\n", reason.code, reason.text));
     }
     text.push_str(&format!(
-        "{} databases · {} tables · {} jobs running · catalog {}",
+        "{} databases · {} tables · {} jobs running · catalog epoch {}",
         cluster.databases, cluster.tables, cluster.jobs_running, cluster.epoch
     ));
     text.push_str(&format!(" · {}", cluster.cluster_version.describe()));
@@ -202,7 +202,7 @@ fn servers(servers: &[ServerView]) -> String {
 }
 
 fn rates(series: &SeriesView) -> String {
-    let header = ["UNTIL", "STATEMENTS/S", "ERRORS/S", "P50", "P99", "SESSIONS"];
+    let header = ["INTERVAL END", "STATEMENTS/S", "ERRORS/S", "P50", "P99", "SESSIONS"];
     let points = series.points.iter().map(|point| {
         vec![
             moment(point.unix_s),
@@ -216,7 +216,7 @@ fn rates(series: &SeriesView) -> String {
     rows(&header, points)
 }
 
-/// `shardline database`.
+/// Runs `shardline database`.
 pub(super) async fn database(verb: &DatabaseVerb) -> Result<(), Failure> {
     let DatabaseVerb::List(api) = verb;
     let all: Listing<DatabaseView> = client(api)?.get("/api/v1/databases").await?;
@@ -230,11 +230,11 @@ pub(super) async fn database(verb: &DatabaseVerb) -> Result<(), Failure> {
                 maybe(one.guard.as_ref()),
             ]
         };
-        rows(&["DATABASE", "HOME", "COLLATION", "TABLES", "GUARD"], all.items.iter().map(row))
+        rows(&["DATABASE", "HOME SHARD", "COLLATION", "TABLES", "GUARD"], all.items.iter().map(row))
     })
 }
 
-/// `shardline table`.
+/// Runs `shardline table`.
 pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
     match verb {
         TableVerb::List(arguments) => {
@@ -251,7 +251,7 @@ pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
                         one.skew.map_or_else(|| "-".to_owned(), |skew| format!("{skew:.2}")),
                     ]
                 };
-                let header = ["TABLE", "KIND", "HOW", "ROWS", "SIZE", "SKEW"];
+                let header = ["TABLE", "KIND", "SHARDING", "ROWS", "SIZE", "SKEW"];
                 rows(&header, all.items.iter().map(row))
             })
         }
@@ -273,12 +273,12 @@ pub(super) async fn tables(verb: &TableVerb) -> Result<(), Failure> {
     }
 }
 
-/// A table in the API.
+/// Returns the API path of a table given as `DATABASE.TABLE`.
 fn path(arguments: &TableArguments) -> Result<String, Failure> {
     let (database, name) = arguments
         .table
         .split_once('.')
-        .ok_or_else(|| Failure::new(Reason::Usage, "a table is named DATABASE.TABLE"))?;
+        .ok_or_else(|| Failure::new(Reason::Usage, "specify the table as DATABASE.TABLE"))?;
     Ok(format!("/api/v1/databases/{}/tables/{}", escaped(database), escaped(name)))
 }
 
@@ -292,23 +292,26 @@ fn keys(advice: &KeyAdvice) -> String {
             one.clause.clone(),
         ]
     };
-    let header = ["COLUMN", "CALLS ON ONE SHARD", "VALUES", "CLAUSE"];
+    let header = ["COLUMN", "SINGLE-SHARD CALLS", "DISTINCT VALUES", "CLAUSE"];
     let table = rows(&header, advice.candidates.iter().map(row));
     let calls = count(advice.calls);
     let problem = advice.candidates.first().and_then(|best| best.problem.clone());
     let best = match (&advice.statement, problem) {
         (Some(statement), _) => format!("{statement};"),
         (None, Some(problem)) => format!("! {problem}"),
-        (None, None) => "Nothing to propose: let the application run for a while".to_owned(),
+        (None, None) => {
+            "No recommendation yet: run the application for a while to collect statements"
+                .to_owned()
+        }
     };
-    format!("{calls} calls of its statements were seen\n{table}\n{best}")
+    format!("Based on {calls} observed statement executions\n{table}\n{best}")
 }
 
 fn heat(heat: &HeatView) -> String {
     const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let peak = |rates: &[f64]| rates.iter().copied().fold(0.0, f64::max);
     let most = heat.parts.iter().map(|part| peak(&part.per_s)).fold(0.0, f64::max);
-    // What is there at all is seen.
+    // Round up so that any nonzero rate is visible.
     let bar = |rate: &f64| match most > 0.0 {
         true => BARS[(rate / most * 8.0).ceil().clamp(0.0, 8.0) as usize],
         false => ' ',
@@ -325,11 +328,11 @@ fn heat(heat: &HeatView) -> String {
         .map(|part| row(&part.what, &part.shards.join(" "), &part.per_s))
         .collect();
     if peak(&heat.everywhere) > 0.0 {
-        all.push(row("without a key", "all", &heat.everywhere));
+        all.push(row("no shard key", "all", &heat.everywhere));
     }
     let (tables, minutes) = (heat.tables.join(" "), heat.step_s / 60);
-    let table = rows(&["KEYS", "SHARDS", "MEAN/S", "PEAK/S", "SINCE"], all);
-    format!("{tables} · from {} · {minutes} min each\n{table}", moment(heat.from_unix_s))
+    let table = rows(&["KEYS", "SHARDS", "MEAN/S", "PEAK/S", "TIMELINE"], all);
+    format!("{tables} · from {} · {minutes} min per bar\n{table}", moment(heat.from_unix_s))
 }
 
 fn placement(one: &TableView) -> String {
@@ -348,7 +351,7 @@ fn placement(one: &TableView) -> String {
     format!("{}.{} · {how}{skew}\n{parts}", one.database, one.name)
 }
 
-/// `shardline session`.
+/// Runs `shardline session`.
 pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
     match verb {
         SessionVerb::List(api) => {
@@ -370,10 +373,10 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
                 let header = [
                     "SESSION",
                     "USER",
-                    "FROM",
+                    "HOST",
                     "DATABASE",
-                    "DOES",
-                    "FOR",
+                    "COMMAND",
+                    "TIME",
                     "PINNED BY",
                     "STATEMENT",
                 ];
@@ -385,13 +388,13 @@ pub(super) async fn session(verb: &SessionVerb) -> Result<(), Failure> {
             let request = KillRequest { query_only: arguments.query_only };
             let killed: Killed = client(&arguments.api)?.post(&path, &request).await?;
             shown(&killed, arguments.api.output, || {
-                format!("✓ session {} is told to end", killed.id)
+                format!("✓ kill request sent to session {}", killed.id)
             })
         }
     }
 }
 
-/// `shardline txn`.
+/// Runs `shardline txn`.
 pub(super) async fn transaction(verb: &TransactionVerb) -> Result<(), Failure> {
     let TransactionVerb::List(api) = verb;
     let all: Listing<TransactionRow> = client(api)?.get("/api/v1/transactions").await?;
@@ -400,12 +403,12 @@ pub(super) async fn transaction(verb: &TransactionVerb) -> Result<(), Failure> {
         let row = |one: &TransactionRow| {
             names.iter().map(|name| maybe(one.get(*name).cloned().flatten())).collect()
         };
-        let header = ["XID", "STATE", "ANCHOR", "SHARDS", "AGE", "WAITS FOR"];
+        let header = ["XID", "STATE", "ANCHOR", "SHARDS", "AGE", "WAITING FOR"];
         rows(&header, all.items.iter().map(row))
     })
 }
 
-/// `shardline explain`.
+/// Runs `shardline explain`.
 pub(super) async fn explain(arguments: &ExplainArguments) -> Result<(), Failure> {
     let request = ExplainRequest {
         database: arguments.database.clone(),
@@ -429,7 +432,7 @@ fn server_plan(one: &ServerPlanView) -> String {
     format!("{head}\n{}", rows(&columns, one.rows.iter().map(row)))
 }
 
-/// `shardline sql-stats`.
+/// Runs `shardline sql-stats`.
 pub(super) async fn statistics(verb: &StatisticsVerb) -> Result<(), Failure> {
     match verb {
         StatisticsVerb::Top(arguments) => {
@@ -480,7 +483,7 @@ fn digests(all: &[DigestView]) -> String {
         ]
     };
     let header =
-        ["DIGEST", "CALLS", "ERRORS", "MEAN", "P99", "LONGEST", "SHARDS", "DATABASE", "STATEMENT"];
+        ["DIGEST", "CALLS", "ERRORS", "MEAN", "P99", "MAX", "SHARDS", "DATABASE", "STATEMENT"];
     rows(&header, all.iter().map(row))
 }
 
@@ -497,6 +500,6 @@ fn slow(all: &[SlowView]) -> String {
             cut(one.sample.as_deref().or(one.text.as_deref())),
         ]
     };
-    let header = ["WHEN", "TOOK", "SHARDS", "USER", "DATABASE", "ERROR", "STATEMENT"];
+    let header = ["TIME", "DURATION", "SHARDS", "USER", "DATABASE", "ERROR", "STATEMENT"];
     rows(&header, all.iter().map(row))
 }

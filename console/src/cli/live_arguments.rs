@@ -1,4 +1,4 @@
-//! What can be written on the command line about the cluster as it is now.
+//! Command-line arguments for monitoring a running cluster.
 
 use super::{
     deploy_arguments::{
@@ -8,201 +8,201 @@ use super::{
 };
 use clap::{Args, Subcommand, builder::BoolishValueParser};
 
-/// `shardline cluster`.
+/// Subcommands of `shardline cluster`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClusterVerb {
-    /// Say how the cluster is
+    /// Show the cluster's health and current load
     Show(ApiArguments),
-    /// Show the servers of all shards
+    /// List the database servers of all shards
     Servers(ApiArguments),
-    /// Show the proxies
+    /// List the proxies
     Proxies(ApiArguments),
-    /// Show the metadata nodes
+    /// List the metadata nodes
     Nodes(ApiArguments),
-    /// Show the servers' disks, how fast they fill up, and for how many days they last
+    /// Show each server's disk usage, daily growth and days until the disk is full
     Capacity(ApiArguments),
-    /// Show statements, errors and times, over time
+    /// Show statement rate, error rate and latency over time
     Rates(RatesArguments),
-    /// Print events as they happen, one a line
+    /// Stream cluster events, one per line
     Watch(ApiArguments),
-    /// Look whether the hosts of a cluster.yaml can have the cluster; only the program goes there
+    /// Check that the hosts in a cluster.yaml are ready for deployment; copies only the binary
     Check(HostsArguments),
-    /// Put a cluster on the hosts of a cluster.yaml, by ssh; again for hosts and settings that are new
+    /// Deploy a cluster to the hosts in a cluster.yaml over SSH; rerun to add hosts or settings
     Deploy(DeployArguments),
-    /// Make all hosts run another version, one after the other, and go back if it does not serve
+    /// Upgrade the hosts one at a time, and roll back if the new build fails to serve
     Upgrade(ReplaceArguments),
-    /// Make all hosts run the version before
+    /// Roll all hosts back to the previous build
     Rollback(ReplaceArguments),
     /// Finish an upgrade: raise the cluster version, which enables new features and ends rollback
     Finalize(FinalizeArguments),
-    /// Say which metadata nodes there are, while they work: a lost one is replaced, one becomes three
+    /// Change the metadata nodes online, for example to replace a lost one or grow from 1 to 3
     SetNodes(NodesArguments),
 }
 
-/// `shardline cdc`.
+/// Subcommands of `shardline cdc`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum StreamVerb {
-    /// Show where changes of rows can be read as they happen: the binlog of each shard
+    /// List each shard's binlog endpoint and current position
     Endpoints(ApiArguments),
 }
 
-/// `shardline cluster rates`.
+/// Arguments of `shardline cluster rates`.
 #[derive(Args, Clone, Debug)]
 pub struct RatesArguments {
-    /// How far back, at most a week
+    /// Minutes of history to show, up to 1 week
     #[arg(long, env = "SHARDLINE_MINUTES", value_name = "N", default_value = "10")]
     pub minutes: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline database`.
+/// Subcommands of `shardline database`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum DatabaseVerb {
-    /// Show the databases
+    /// List databases
     List(ApiArguments),
 }
 
-/// `shardline table`.
+/// Subcommands of `shardline table`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TableVerb {
-    /// Show the tables of a database
+    /// List the tables in a database
     List(TablesArguments),
-    /// Show where a table is, with rows and bytes by shard
+    /// Show a table's placement, with row count and size per shard
     Show(TableArguments),
-    /// Show where the load of a sharded table is: parts of its keys over time
+    /// Show a heat map of a sharded table: load by key range over time
     Heat(HeatArguments),
-    /// Propose shard keys, by the statements that were seen and the values that the table has
+    /// Recommend shard keys based on observed statements and the table's values
     Keys(TableArguments),
 }
 
-/// `shardline table heat`.
+/// Arguments of `shardline table heat`.
 #[derive(Args, Clone, Debug)]
 pub struct HeatArguments {
-    /// The table.
+    /// The table and the connection options.
     #[command(flatten)]
     pub table: TableArguments,
-    /// How far back, at most 4 hours
+    /// Minutes of history to show, up to 4 hours
     #[arg(long, env = "SHARDLINE_MINUTES", value_name = "N", default_value = "60")]
     pub minutes: u64,
 }
 
-/// `shardline table list`.
+/// Arguments of `shardline table list`.
 #[derive(Args, Clone, Debug)]
 pub struct TablesArguments {
-    /// The database
+    /// Database name
     #[arg(env = "SHARDLINE_DATABASE")]
     pub database: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline table show`.
+/// Arguments of `shardline table show`.
 #[derive(Args, Clone, Debug)]
 pub struct TableArguments {
-    /// The table: DATABASE.TABLE
+    /// Table name, as DATABASE.TABLE
     #[arg(env = "SHARDLINE_TABLE")]
     pub table: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline session`.
+/// Subcommands of `shardline session`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SessionVerb {
-    /// Show sessions
+    /// List client sessions
     List(ApiArguments),
-    /// End a session, or what it runs
+    /// Kill a session or its running statement
     Kill(KillArguments),
 }
 
-/// `shardline session kill`.
+/// Arguments of `shardline session kill`.
 #[derive(Args, Clone, Debug)]
 pub struct KillArguments {
-    /// Its id
+    /// Session id
     #[arg(env = "SHARDLINE_SESSION")]
     pub id: u64,
-    /// End the statement that runs, not the session
+    /// Kill only the running statement and keep the session
     #[arg(long, env = "SHARDLINE_QUERY_ONLY", value_parser = BoolishValueParser::new())]
     pub query_only: bool,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline txn`.
+/// Subcommands of `shardline txn`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum TransactionVerb {
-    /// Show transactions over several shards that are not done with
+    /// List unfinished distributed transactions
     List(ApiArguments),
 }
 
-/// `shardline explain`.
+/// Arguments of `shardline explain`.
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArguments {
-    /// The statement
+    /// SQL statement to explain
     #[arg(env = "SHARDLINE_STATEMENT")]
     pub sql: String,
-    /// The database that it would run in
+    /// Default database for the statement
     #[arg(long, env = "SHARDLINE_DATABASE", value_name = "NAME")]
     pub database: Option<String>,
-    /// Show the plans of the shards' servers too
+    /// Also show the plan from each shard's database server
     #[arg(long, env = "SHARDLINE_SERVERS", value_parser = BoolishValueParser::new())]
     pub servers: bool,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline sql-stats`.
+/// Subcommands of `shardline sql-stats`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum StatisticsVerb {
-    /// Show what statements cost
+    /// List the most expensive statement digests
     Top(TopArguments),
-    /// Show slow statements, the newest first
+    /// List slow statements, newest first
     Slow(SlowArguments),
-    /// Show what one digest costs
+    /// Show the statistics of one digest
     Show(DigestArguments),
 }
 
-/// `shardline sql-stats top`.
+/// Arguments of `shardline sql-stats top`.
 #[derive(Args, Clone, Debug)]
 pub struct TopArguments {
-    /// By what they are sorted: time, calls, errors or p99
+    /// Sort by: time, calls, errors or p99
     #[arg(long, env = "SHARDLINE_ORDER", value_name = "ORDER", default_value = "time")]
     pub order: String,
-    /// How many
+    /// Maximum number of digests to show
     #[arg(long, env = "SHARDLINE_LIMIT", value_name = "N", default_value = "20")]
     pub limit: u64,
-    /// Only those of this database
+    /// Show only statements in this database
     #[arg(long, env = "SHARDLINE_DATABASE", value_name = "NAME")]
     pub database: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline sql-stats slow`.
+/// Arguments of `shardline sql-stats slow`.
 #[derive(Args, Clone, Debug)]
 pub struct SlowArguments {
-    /// How many
+    /// Maximum number of statements to show
     #[arg(long, env = "SHARDLINE_LIMIT", value_name = "N", default_value = "20")]
     pub limit: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline sql-stats show`.
+/// Arguments of `shardline sql-stats show`.
 #[derive(Args, Clone, Debug)]
 pub struct DigestArguments {
-    /// Its id
+    /// Digest id
     #[arg(env = "SHARDLINE_DIGEST")]
     pub id: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

@@ -1,4 +1,4 @@
-//! `shardline meta`: one metadata node.
+//! The `shardline meta` command: runs one metadata node.
 
 use super::arguments::MetaArguments;
 use crate::up::nodes::{self, Parts};
@@ -12,10 +12,10 @@ use std::{collections::BTreeMap, env, time::Duration};
 
 /// How long the node may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(8);
-/// Between tries to reach a service that has no leader yet.
+/// Backoff between attempts to reach a metadata service that has no leader yet.
 const SOW_PAUSES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 2_000 };
 
-/// Runs the node until a signal.
+/// Runs the node until it receives a stop signal.
 pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
     let members = match arguments.peers.is_empty() {
         true => [(arguments.node_id, arguments.listen.to_string())].into(),
@@ -55,7 +55,7 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
             parts.run("first catalog", bootstrap(client, seed, stop));
         }
         crate::terminal::announce(&format!(
-            "✓ metadata node {} on {}",
+            "✓ metadata node {} listening on {}",
             arguments.node_id, arguments.listen
         ));
         let result = tokio::select! {
@@ -67,7 +67,7 @@ pub(super) fn run(arguments: &MetaArguments) -> Result<(), Failure> {
     })
 }
 
-/// Metadata nodes by number, from `N=HOST:PORT`.
+/// Parses `N=HOST:PORT` entries into a map from node id to address.
 pub(super) fn members(peers: &[String]) -> Result<BTreeMap<u64, String>, Failure> {
     let parse = |peer: &String| {
         let (id, address) = peer.split_once('=')?;
@@ -75,22 +75,26 @@ pub(super) fn members(peers: &[String]) -> Result<BTreeMap<u64, String>, Failure
     };
     let mut members = BTreeMap::new();
     for peer in peers {
-        let (id, address) = parse(peer)
-            .ok_or_else(|| Failure::new(Reason::Usage, format!("{peer:?} is not N=HOST:PORT")))?;
+        let (id, address) = parse(peer).ok_or_else(|| {
+            Failure::new(Reason::Usage, format!("invalid metadata node {peer:?}; use N=HOST:PORT"))
+        })?;
         if members.insert(id, address).is_some() {
-            return Err(Failure::new(Reason::Usage, format!("node {id} is there twice")));
+            return Err(Failure::new(
+                Reason::Usage,
+                format!("metadata node id {id} is listed twice"),
+            ));
         }
     }
     Ok(members)
 }
 
-/// Why the first catalog was not written.
+/// The reason why bootstrapping the catalog failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct BootstrapError(String);
 
-/// Writes the first catalog once the service has a leader. Later starts find nothing to do:
-/// a cluster that has shards is left as it is.
+/// Bootstraps the catalog once the service has a leader. A cluster that already has shards is left
+/// unchanged.
 async fn bootstrap(
     client: ClientConfig,
     seed: Seed,
@@ -104,15 +108,17 @@ async fn bootstrap(
                 break sow::sow(&client, &seed).await.map_err(|failure| failure.message);
             }
             Ok(_) => break Ok(()),
-            Err(error) => tracing::info!(error = %chain(&error), "no metadata service yet"),
+            Err(error) => {
+                tracing::info!(error = %chain(&error), "waiting for the metadata service")
+            }
         }
         if shutdown.or(tokio::time::sleep(pauses.next_delay())).await.is_none() {
             return Ok(());
         }
     };
     sown.map_err(BootstrapError)?;
-    tracing::info!("the first catalog is written");
-    // This part has done its work; it stays until the end, as every part does.
+    tracing::info!("catalog bootstrap complete");
+    // An essential task must not return before shutdown, even when its work is done.
     shutdown.triggered().await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What can be written on the command line about shards, data on the move, and jobs.
+//! Command-line arguments for shards, rebalancing and jobs.
 
 use super::arguments::{DirArguments, Output};
 use clap::{Args, Subcommand, ValueEnum, builder::BoolishValueParser};
@@ -6,78 +6,78 @@ use shardline_operations::{PlanRequest, ThrottleRequest, UntilRequest};
 use shardline_rebalancer::plan::Measure;
 use std::path::PathBuf;
 
-/// Which cluster.
+/// Selects the cluster to connect to.
 #[derive(Args, Clone, Debug)]
 pub struct PlaceArguments {
-    /// Where the cluster lives.
+    /// Directory of the local cluster.
     #[command(flatten)]
     pub dir: DirArguments,
-    /// The API of a process that is not local: HOST:PORT, or https://HOST:PORT
+    /// API address of a remote proxy: HOST:PORT or `https://HOST:PORT`
     #[arg(long, env = "SHARDLINE_API", value_name = "ADDRESS")]
     pub api: Option<String>,
-    /// File with a token for the API [default: the variable SHARDLINE_TOKEN, or the folder's own]
+    /// File that contains an API token [default: SHARDLINE_TOKEN, or the local cluster's token]
     #[arg(long, env = "SHARDLINE_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Certificates of the authority of an https API (PEM)
+    /// CA certificates for verifying an HTTPS API (PEM)
     #[arg(long, env = "SHARDLINE_API_CA", value_name = "FILE")]
     pub api_ca: Option<PathBuf>,
 }
 
-/// Which cluster, and how to print.
+/// Selects the cluster and the output format.
 #[derive(Args, Clone, Debug)]
 pub struct ApiArguments {
-    /// The cluster.
+    /// Connection options.
     #[command(flatten)]
     pub place: PlaceArguments,
-    /// How to print it
-    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORM")]
+    /// Output format
+    #[arg(short, long, env = "SHARDLINE_OUTPUT", default_value = "table", value_name = "FORMAT")]
     pub output: Output,
 }
 
-/// Whether a person has agreed.
+/// Confirmation options.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct ConsentArguments {
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long, env = "SHARDLINE_YES", value_parser = BoolishValueParser::new())]
     pub yes: bool,
-    /// Say what would be done, and do nothing
+    /// Show what would be done without doing it
     #[arg(long, env = "SHARDLINE_DRY_RUN", value_parser = BoolishValueParser::new())]
     pub dry_run: bool,
 }
 
-/// How long a command watches.
+/// Controls how long a command waits for its result.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct WaitArguments {
-    /// Return at once; the job goes on
+    /// Return immediately and leave the job running
     #[arg(long, env = "SHARDLINE_NO_WAIT", value_parser = BoolishValueParser::new())]
     pub no_wait: bool,
-    /// Watch for so many seconds at most
+    /// Stop waiting after this many seconds
     #[arg(long, env = "SHARDLINE_TIMEOUT_S", value_name = "SECONDS")]
     pub timeout_s: Option<u64>,
 }
 
-/// By what shards are to be even.
+/// The measure by which shards are balanced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum By {
-    /// The number of slots; range and list by rows.
+    /// Number of slots; range and list tables use the row count.
     Slots,
-    /// Rows, counted.
+    /// Row count.
     Rows,
-    /// Bytes.
+    /// Data size.
     Bytes,
-    /// Statements of the last hours.
+    /// Statement load over the last few hours.
     Load,
 }
 
-/// How far a job goes by itself.
+/// The stage at which a job stops and waits for the operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum UntilArgument {
-    /// Everything could change its owner: `cutover` does it.
+    /// Data is copied and ready; run `rebalance cutover` to continue.
     Ready,
-    /// Everything has changed its owner, and could go back.
+    /// Cutover is complete and can still be rolled back.
     #[default]
     Moved,
-    /// Nothing goes back any more.
+    /// The job is finished and cannot be rolled back.
     Finished,
 }
 
@@ -91,46 +91,46 @@ impl From<UntilArgument> for UntilRequest {
     }
 }
 
-/// What data is to be where.
+/// The goal of a rebalance: which data should be on which shards.
 #[derive(Args, Clone, Debug, Default)]
 pub struct GoalArguments {
-    /// Everything even over all shards
+    /// Balance all data across all shards
     #[arg(long, env = "SHARDLINE_ALL", value_parser = BoolishValueParser::new())]
     pub all: bool,
-    /// Empty this shard
+    /// Move all data off this shard
     #[arg(long, env = "SHARDLINE_DRAIN", value_name = "SHARD")]
     pub drain: Option<String>,
-    /// Only this table and what is colocated with it (may be given again)
+    /// Move only this table and the tables colocated with it (repeatable)
     #[arg(long = "table", env = "SHARDLINE_TABLE", value_name = "DATABASE.TABLE")]
     pub tables: Vec<String>,
-    /// Where named data goes; with --all the only shards that have data afterwards
+    /// Comma-separated target shards; with --all, the only shards that hold data afterwards
     #[arg(long, env = "SHARDLINE_TO", value_name = "SHARDS", value_delimiter = ',')]
     pub to: Vec<String>,
-    /// By what shards are to be even
+    /// Measure by which to balance the shards
     #[arg(long, env = "SHARDLINE_BY", value_name = "MEASURE")]
     pub by: Option<By>,
-    /// Move these slots of a hash table: 0-99,200
+    /// Move these slots of a hash-sharded table, such as 0-99,200
     #[arg(long, env = "SHARDLINE_SLOTS", value_name = "SLOTS")]
     pub slots: Option<String>,
-    /// Move these keys of a range table: FIRST..END (END is not in it; either may be empty)
+    /// Move this key range of a range-sharded table: FIRST..END (END exclusive; both optional)
     #[arg(long, env = "SHARDLINE_RANGE", value_name = "KEYS")]
     pub range: Option<String>,
-    /// Move this value of a list table (may be given again)
+    /// Move this value of a list-sharded table (repeatable)
     #[arg(long = "value", env = "SHARDLINE_VALUE", value_name = "KEY")]
     pub values: Vec<String>,
-    /// Give this key a shard for itself
+    /// Move this key to a shard of its own
     #[arg(long, env = "SHARDLINE_ISOLATE", value_name = "KEY")]
     pub isolate: Option<String>,
-    /// Cut the interval that has this key; from the key on it goes to --to
+    /// Split the range at this key and move the upper part, including the key, to --to
     #[arg(long, env = "SHARDLINE_SPLIT", value_name = "KEY")]
     pub split: Option<String>,
-    /// Join the interval that has this key with the one below
+    /// Merge the range that contains this key with the range below it
     #[arg(long, env = "SHARDLINE_MERGE", value_name = "KEY")]
     pub merge: Option<String>,
 }
 
 impl GoalArguments {
-    /// The same for the API.
+    /// Converts the arguments to an API request.
     pub fn request(&self, max_mbps: Option<u32>, simulate: bool) -> PlanRequest {
         PlanRequest {
             all: self.all,
@@ -155,26 +155,26 @@ impl GoalArguments {
     }
 }
 
-/// How fast a job may be.
+/// Throttling options of a job.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ThrottleArguments {
-    /// Copy no more megabytes a second; 0 is no limit
+    /// Maximum copy rate in MB/s; 0 means unlimited
     #[arg(long, env = "SHARDLINE_MAX_MBPS", value_name = "MB")]
     pub max_mbps: Option<u32>,
-    /// Wait while a replica is behind by more milliseconds; 0 is no limit
+    /// Slow down while replica lag exceeds this many milliseconds; 0 means the default, 10000
     #[arg(long, env = "SHARDLINE_LAG_MAX_MS", value_name = "MS")]
     pub lag_max_ms: Option<u32>,
-    /// Slow down while clients' statements take more milliseconds at their 99th percentile; 0 is twice as long as
-    /// without the copy
+    /// Slow down while client p99 latency exceeds this many milliseconds; 0 means the default, 1.5x
+    /// the latency without the copy
     #[arg(long, env = "SHARDLINE_P99_MAX_MS", value_name = "MS")]
     pub p99_max_ms: Option<u32>,
-    /// Run in this part of the day only (UTC): 01:00-05:00, or always
+    /// Run only in this daily time window (UTC), such as 01:00-05:00, or always
     #[arg(long, env = "SHARDLINE_WINDOW", value_name = "WINDOW")]
     pub window: Option<String>,
 }
 
 impl ThrottleArguments {
-    /// The same for the API.
+    /// Converts the arguments to an API request.
     pub fn request(&self) -> ThrottleRequest {
         ThrottleRequest {
             max_mbps: self.max_mbps,
@@ -185,304 +185,304 @@ impl ThrottleArguments {
     }
 }
 
-/// `shardline shard`.
+/// Subcommands of `shardline shard`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ShardVerb {
-    /// Show all shards
+    /// List all shards
     List(ApiArguments),
-    /// Show one shard
+    /// Show the details of a shard
     Show(ShardNameArguments),
-    /// Add a shard: it gets every definition, and data when a rebalance gives it some
+    /// Add a shard; it receives the schema at once, and data at the next rebalance
     Add(ShardAddArguments),
-    /// Move all data away from a shard
+    /// Move all data off a shard
     Drain(ShardDrainArguments),
-    /// Take away a shard that has no data any more
+    /// Remove an empty shard from the cluster
     Remove(ShardRemoveArguments),
-    /// Make a replica of a shard its primary: nothing fails, statements wait for a moment
+    /// Promote a replica to primary; statements pause briefly but do not fail
     Switchover(ReplicaArguments),
-    /// Add a replica to a shard, which goes on meanwhile
+    /// Add a replica to a shard online
     AddReplica(AddReplicaArguments),
-    /// Take a replica away from a shard
+    /// Remove a replica from a shard
     RemoveReplica(RemoveReplicaArguments),
-    /// Show or set what is done by itself when a primary is dead
+    /// Show or set the failover policy for failed primaries
     Failover(FailoverArguments),
-    /// What the supervisor of servers saw, decided, did, or did not
+    /// Show the supervisor's journal of observations, decisions and actions
     Journal(ApiArguments),
 }
 
-/// `shardline shard switchover`.
+/// Arguments of `shardline shard switchover`.
 #[derive(Args, Clone, Debug)]
 pub struct ReplicaArguments {
-    /// The shard
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// The new primary: HOST:PORT, a port, or a name as s1-r1 [default: one that has everything]
+    /// New primary: HOST:PORT, a port, or a name such as s1-r1 [default: a caught-up replica]
     #[arg(long, env = "SHARDLINE_TO", value_name = "REPLICA")]
     pub to: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard add-replica`.
+/// Arguments of `shardline shard add-replica`.
 #[derive(Args, Clone, Debug)]
 pub struct AddReplicaArguments {
-    /// The shard
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// Start its server on this machine, beside the others of the cluster's folder
+    /// Start a new server on this machine, in the local cluster's directory
     #[arg(long, env = "SHARDLINE_LOCAL", value_parser = BoolishValueParser::new(), conflicts_with = "server")]
     pub local: bool,
-    /// A server that runs already, empty or a copy of the primary: HOST:PORT
+    /// Use this running server (HOST:PORT), which must be empty or a copy of the primary
     #[arg(long, env = "SHARDLINE_SERVER", value_name = "ADDRESS")]
     pub server: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard remove-replica`.
+/// Arguments of `shardline shard remove-replica`.
 #[derive(Args, Clone, Debug)]
 pub struct RemoveReplicaArguments {
-    /// The shard
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// The replica: HOST:PORT, a port, or a name as s1-r1
+    /// Replica to remove: HOST:PORT, a port, or a name such as s1-r1
     #[arg(env = "SHARDLINE_REPLICA")]
     pub replica: String,
-    /// Although it or the primary does not answer: writes that it alone has are lost
+    /// Remove it even if it or the primary is unreachable; writes that only it has are lost
     #[arg(long, env = "SHARDLINE_FORCE", value_parser = BoolishValueParser::new())]
     pub force: bool,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard failover`.
+/// Arguments of `shardline shard failover`.
 #[derive(Args, Clone, Debug)]
 pub struct FailoverArguments {
-    /// auto, suggest or off; absent to see what is set
+    /// Failover policy: auto, suggest or off; omit to show the current policy
     #[arg(env = "SHARDLINE_FAILOVER")]
     pub policy: Option<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// One shard.
+/// Arguments of commands that act on one shard.
 #[derive(Args, Clone, Debug)]
 pub struct ShardNameArguments {
-    /// Its name
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard add`.
+/// Arguments of `shardline shard add`.
 #[derive(Args, Clone, Debug)]
 pub struct ShardAddArguments {
-    /// Its name
+    /// Name of the new shard
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// Start its server on this machine, beside the others of the cluster's folder
+    /// Start a new server on this machine, in the local cluster's directory
     #[arg(long, env = "SHARDLINE_LOCAL", value_parser = BoolishValueParser::new(), conflicts_with = "primary")]
     pub local: bool,
-    /// Its server, which runs already: HOST:PORT
+    /// Use this running server (HOST:PORT) as the primary
     #[arg(long, env = "SHARDLINE_PRIMARY", value_name = "ADDRESS")]
     pub primary: Option<String>,
-    /// Its replicas: HOST:PORT, separated by commas
+    /// Comma-separated replicas, each as HOST:PORT
     #[arg(long, env = "SHARDLINE_REPLICAS", value_name = "ADDRESSES", value_delimiter = ',')]
     pub replicas: Vec<String>,
-    /// It gets no rows: statements over several shards bring theirs to its server
+    /// Add it as a compute node, which stores no rows and runs cross-shard statements
     #[arg(long, env = "SHARDLINE_COMPUTE", value_parser = BoolishValueParser::new())]
     pub compute: bool,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard drain`.
+/// Arguments of `shardline shard drain`.
 #[derive(Args, Clone, Debug)]
 pub struct ShardDrainArguments {
-    /// Its name
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// Let new data go there again; what has moved stays moved
+    /// Allow new data on the shard again; data that has already moved is not moved back
     #[arg(long, env = "SHARDLINE_UNDO", value_parser = BoolishValueParser::new())]
     pub undo: bool,
-    /// How far it goes by itself
-    #[arg(long, env = "SHARDLINE_UNTIL", value_name = "POINT", default_value = "moved")]
+    /// Stage at which the job stops
+    #[arg(long, env = "SHARDLINE_UNTIL", value_name = "STAGE", default_value = "moved")]
     pub until: UntilArgument,
-    /// How fast it may be.
+    /// Throttling options.
     #[command(flatten)]
     pub throttle: ThrottleArguments,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// How long to watch.
+    /// Options for waiting on the result.
     #[command(flatten)]
     pub wait: WaitArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline shard remove`.
+/// Arguments of `shardline shard remove`.
 #[derive(Args, Clone, Debug)]
 pub struct ShardRemoveArguments {
-    /// Its name
+    /// Shard name
     #[arg(env = "SHARDLINE_SHARD")]
     pub name: String,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline rebalance`.
+/// Subcommands of `shardline rebalance`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum RebalanceVerb {
-    /// Show what would be moved, and keep it for `start`
+    /// Show what would be moved, and optionally save the plan for `start`
     Plan(PlanArguments),
-    /// Move data: by a plan, or by what is wanted
+    /// Start moving data, from a saved plan or from the given options
     Start(StartArguments),
-    /// Show how far a job is
+    /// Show a job's progress
     Status(JobArguments),
-    /// Show a job until it stands still
+    /// Follow a job until it ends, pauses or needs operator action
     Watch(WatchArguments),
-    /// Let a job stand still
+    /// Pause a job
     Pause(JobArguments),
-    /// Let a paused or failed job go on
+    /// Resume a paused or failed job
     Resume(JobArguments),
-    /// Change how fast a job may be
+    /// Change a job's throttling limits
     Throttle(ThrottleJobArguments),
-    /// Compare both sides of what is copied; differences end it with 2
+    /// Compare the copied data with its source; exit 2 if they differ
     Verify(JobArguments),
-    /// Let everything of a ready job change its owner
+    /// Cut over a ready job to the target shards
     Cutover(JobArguments),
-    /// Bring back what a job has moved
+    /// Roll back the data that a job has moved
     Rollback(ConsentedJobArguments),
-    /// End a job for good: nothing goes back any more
+    /// Finish a job and delete the old copies; this is irreversible
     Finish(ConsentedJobArguments),
-    /// Give up a job before anything has changed its owner
+    /// Cancel a job before any cutover
     Cancel(ConsentedJobArguments),
 }
 
-/// `shardline rebalance plan`.
+/// Arguments of `shardline rebalance plan`.
 #[derive(Args, Clone, Debug)]
 pub struct PlanArguments {
-    /// What is wanted.
+    /// The rebalance goal.
     #[command(flatten)]
     pub goal: GoalArguments,
-    /// Tell where the statements of the last hours would go then
+    /// Simulate the plan against the statements of the last few hours
     #[arg(long, env = "SHARDLINE_SIMULATE", value_parser = BoolishValueParser::new())]
     pub simulate: bool,
-    /// Write the plan into this file
+    /// Write the plan to this file
     #[arg(long, env = "SHARDLINE_OUT", value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// The copy's limit, for the estimate
+    /// Copy rate limit in MB/s to assume for the time estimate
     #[arg(long, env = "SHARDLINE_MAX_MBPS", value_name = "MB")]
     pub max_mbps: Option<u32>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline rebalance start`.
+/// Arguments of `shardline rebalance start`.
 #[derive(Args, Clone, Debug)]
 pub struct StartArguments {
-    /// A plan that `rebalance plan --out` has written
+    /// Plan file written by `rebalance plan --out`
     #[arg(env = "SHARDLINE_PLAN", value_name = "PLAN")]
     pub plan: Option<PathBuf>,
-    /// What is wanted.
+    /// The rebalance goal.
     #[command(flatten)]
     pub goal: GoalArguments,
-    /// How far it goes by itself
-    #[arg(long, env = "SHARDLINE_UNTIL", value_name = "POINT", default_value = "moved")]
+    /// Stage at which the job stops
+    #[arg(long, env = "SHARDLINE_UNTIL", value_name = "STAGE", default_value = "moved")]
     pub until: UntilArgument,
-    /// How fast it may be.
+    /// Throttling options.
     #[command(flatten)]
     pub throttle: ThrottleArguments,
-    /// Say what would be done, and do nothing
+    /// Show what would be done without doing it
     #[arg(long, env = "SHARDLINE_DRY_RUN", value_parser = BoolishValueParser::new())]
     pub dry_run: bool,
-    /// How long to watch.
+    /// Options for waiting on the result.
     #[command(flatten)]
     pub wait: WaitArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// One job.
+/// Arguments of commands that act on one job.
 #[derive(Args, Clone, Debug)]
 pub struct JobArguments {
-    /// Its number
+    /// Job id
     #[arg(env = "SHARDLINE_JOB")]
     pub id: u64,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// One job, and whether a person has agreed.
+/// Arguments of job commands that require confirmation.
 #[derive(Args, Clone, Debug)]
 pub struct ConsentedJobArguments {
-    /// Its number
+    /// Job id
     #[arg(env = "SHARDLINE_JOB")]
     pub id: u64,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// One job that is watched.
+/// Arguments of commands that wait for a job.
 #[derive(Args, Clone, Debug)]
 pub struct WatchArguments {
-    /// Its number
+    /// Job id
     #[arg(env = "SHARDLINE_JOB")]
     pub id: u64,
-    /// Watch for so many seconds at most
+    /// Stop waiting after this many seconds
     #[arg(long, env = "SHARDLINE_TIMEOUT_S", value_name = "SECONDS")]
     pub timeout_s: Option<u64>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline rebalance throttle`.
+/// Arguments of `shardline rebalance throttle`.
 #[derive(Args, Clone, Debug)]
 pub struct ThrottleJobArguments {
-    /// Its number
+    /// Job id
     #[arg(env = "SHARDLINE_JOB")]
     pub id: u64,
-    /// How fast it may be.
+    /// Throttling options.
     #[command(flatten)]
     pub throttle: ThrottleArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline job`.
+/// Subcommands of `shardline job`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum JobVerbArguments {
-    /// Show all jobs, the newest first
+    /// List all jobs, newest first
     List(ApiArguments),
-    /// Show one job
+    /// Show the details of a job
     Show(JobArguments),
-    /// Wait until a job stands still
+    /// Wait until a job ends, pauses or needs operator action
     Wait(WatchArguments),
-    /// Show what has happened to a job since its process has started
+    /// Show a job's events since the process that runs it started
     Logs(JobArguments),
 }

@@ -1,4 +1,4 @@
-//! `shardline proxy`: one proxy.
+//! The `shardline proxy` command: runs one proxy.
 
 use super::arguments::ProxyArguments;
 use crate::up::nodes::{self, Parts};
@@ -14,7 +14,7 @@ use std::{env, fs, time::Duration};
 /// How long the HTTP port may take to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
 
-/// Runs the proxy until a signal.
+/// Runs the proxy until it receives a stop signal.
 pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
     let mut config = proxy_config(arguments)?;
     let own = match &arguments.config {
@@ -29,7 +29,10 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
         client.tls = arguments.tls.files();
         client.lease_file.clone_from(&arguments.lease_file);
         let meta = MetaClient::connect(client, &Shutdown::new()).await.map_err(|error| {
-            Failure::new(Reason::Unavailable, format!("the metadata service: {}", chain(&error)))
+            Failure::new(
+                Reason::Unavailable,
+                format!("cannot connect to the metadata service: {}", chain(&error)),
+            )
         })?;
         nodes::apply(&mut config, &SharedSettings::of(&meta.catalog()));
         if let Some(file) = &own {
@@ -46,7 +49,7 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
             nodes::start_admin(&admin, &wanted, readiness.clone(), telemetry, operations).await?;
         }
         readiness.set(true);
-        crate::terminal::announce(&format!("✓ proxy on {}", arguments.listen));
+        crate::terminal::announce(&format!("✓ proxy listening on {}", arguments.listen));
         let result = tokio::select! {
             signal = nodes::stop_signal() => signal.map(|_| ()),
             failure = proxy.failed() => Err(failure),

@@ -1,4 +1,4 @@
-//! `shardline rebalance`: plans, and jobs of them.
+//! The `shardline rebalance` command: plans data moves and controls their jobs.
 
 use super::{
     arguments::Output,
@@ -19,7 +19,6 @@ use shardline_operations::{JobVerb, JobView, StartRequest, Started};
 use shardline_rebalancer::plan::RebalancePlan;
 use std::path::Path;
 
-/// Runs one verb.
 pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
     match verb {
         RebalanceVerb::Plan(arguments) => plan(arguments).await,
@@ -52,18 +51,19 @@ pub(super) async fn run(verb: &RebalanceVerb) -> Result<(), Failure> {
             print(&job, arguments.api.output)
         }
         RebalanceVerb::Rollback(arguments) => {
-            agreed(arguments, JobVerb::Rollback, "bring back everything that has moved").await
+            agreed(arguments, JobVerb::Rollback, "roll back all data that the job has moved").await
         }
         RebalanceVerb::Finish(arguments) => {
             agreed(
                 arguments,
                 JobVerb::Finish,
-                "remove the old copies: nothing goes back after that",
+                "delete the old copies and make the move irreversible",
             )
             .await
         }
         RebalanceVerb::Cancel(arguments) => {
-            agreed(arguments, JobVerb::Cancel, "give the job up and remove what is copied").await
+            agreed(arguments, JobVerb::Cancel, "cancel the job and delete the data copied so far")
+                .await
         }
     }
 }
@@ -90,7 +90,7 @@ fn write(path: &Path, plan: &RebalancePlan) -> Result<(), Failure> {
     })
 }
 
-/// Reads a plan file.
+/// Reads a rebalance plan file.
 pub(crate) fn read(path: &Path) -> Result<RebalancePlan, Failure> {
     let wrong = |error: &dyn std::fmt::Display| {
         Failure::new(Reason::Usage, format!("cannot read the plan {}: {error}", path.display()))
@@ -131,7 +131,7 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
     };
     if output == Output::Table {
         show::plan(&started.plan, output)?;
-        println!("job {} has begun", job.id);
+        println!("job {} started", job.id);
     }
     watch(&api, job.id, arguments.wait, output).await
 }
@@ -151,7 +151,11 @@ async fn agreed(
     if arguments.consent.dry_run {
         let job = find(&api, id).await?;
         if !job.verbs.iter().any(|possible| possible == verb.name()) {
-            let message = format!("job {id} is {}: {} is not possible now", job.phase, verb.name());
+            let message = format!(
+                "job {id} is in phase '{}', which does not allow {}",
+                job.phase,
+                verb.name()
+            );
             return Err(
                 Failure::new(Reason::Precondition, message).hint(job.next_steps.join(" · "))
             );

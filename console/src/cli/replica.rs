@@ -1,4 +1,5 @@
-//! `shardline shard switchover`, `add-replica`, `remove-replica`, `failover` and `journal`.
+//! The `shardline shard switchover`, `add-replica`, `remove-replica`, `failover` and `journal`
+//! commands.
 
 use super::{
     arguments::Output,
@@ -30,7 +31,8 @@ pub(super) async fn switch_over(arguments: &ReplicaArguments) -> Result<(), Fail
         Output::Table => {
             let Switched { shard, from, to, pause_ms } = &done;
             println!(
-                "✓ the primary of {shard} is {to}, no more {from}; statements waited for {pause_ms} ms"
+                "✓ switched the primary of {shard} from {from} to {to}; statements paused for \
+                 {pause_ms} ms"
             );
             Ok(())
         }
@@ -47,16 +49,10 @@ pub(super) async fn add(arguments: &AddReplicaArguments) -> Result<(), Failure> 
 pub(super) async fn remove(arguments: &RemoveReplicaArguments) -> Result<(), Failure> {
     let (api, name, replica) = (client(&arguments.api)?, &arguments.name, &arguments.replica);
     if arguments.consent.dry_run {
-        println!(
-            "would take {replica} away from shard {name}, and stop it if it is a local server"
-        );
+        println!("would remove {replica} from shard {name} and stop it if it is a local server");
         return Ok(());
     }
-    consent::ask(
-        &format!("take replica {replica} away from shard {name}"),
-        name,
-        arguments.consent,
-    )?;
+    consent::ask(&format!("remove replica {replica} from shard {name}"), name, arguments.consent)?;
     let request = RemoveReplicaRequest { replica: replica.clone(), force: arguments.force };
     let path = format!("/api/v1/shards/{name}:remove-replica");
     let shard: ShardView = api.post(&path, &request).await?;
@@ -86,7 +82,7 @@ pub(super) async fn journal(arguments: &ApiArguments) -> Result<(), Failure> {
     match arguments.output {
         Output::Json => print_json(&all),
         Output::Table => {
-            let mut lines = table(&["NUMBER", "UNIX TIME", "SHARD", "KIND", "WHAT"]);
+            let mut lines = table(&["NUMBER", "UNIX TIME", "SHARD", "KIND", "MESSAGE"]);
             for note in &all.items {
                 lines.add_row([
                     note.number.to_string(),

@@ -1,4 +1,4 @@
-//! `shardline shard`: shards come, show themselves, and go.
+//! The `shardline shard` command: lists, adds, drains and removes shards.
 
 use super::{
     arguments::Output,
@@ -17,7 +17,6 @@ use shardline_operations::{
 };
 use shardline_rebalancer::plan::RebalancePlan;
 
-/// Runs one verb.
 pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
     match verb {
         ShardVerb::List(arguments) => {
@@ -47,13 +46,13 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
             if arguments.consent.dry_run {
                 let shard: ShardView = api.get(&format!("/api/v1/shards/{name}")).await?;
                 println!(
-                    "would take {name} ({}) out of the catalog and stop its local server",
+                    "would remove {name} ({}) from the catalog and stop its local server",
                     shard.address
                 );
                 return Ok(());
             }
             consent::ask(
-                &format!("take shard {name} out of the cluster"),
+                &format!("remove shard {name} from the cluster"),
                 name,
                 arguments.consent,
             )?;
@@ -61,7 +60,7 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
             match arguments.api.output {
                 Output::Json => print_json(&gone),
                 Output::Table => {
-                    println!("✓ shard {} is gone", gone.name);
+                    println!("✓ shard {} removed", gone.name);
                     Ok(())
                 }
             }
@@ -73,7 +72,6 @@ pub(super) fn client(arguments: &ApiArguments) -> Result<ApiClient, Failure> {
     client_of(&arguments.place)
 }
 
-/// The API of a cluster.
 pub(super) fn client_of(arguments: &PlaceArguments) -> Result<ApiClient, Failure> {
     let place = ApiPlace {
         address: arguments.api.clone(),
@@ -96,11 +94,11 @@ async fn add(arguments: &ShardAddArguments) -> Result<(), Failure> {
         Output::Json => print_json(&shard),
         Output::Table => {
             println!(
-                "✓ shard {} at {} has every definition, and no data yet",
+                "✓ shard {} added at {}; it has the schema but no data yet",
                 shard.name, shard.address
             );
             match arguments.compute {
-                true => println!("  statements over several shards bring their rows there"),
+                true => println!("  it is a compute node for cross-shard statements"),
                 false => println!("  next: shardline rebalance start --all"),
             }
             Ok(())
@@ -119,7 +117,7 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
         let plan: RebalancePlan = api.post("/api/v1/rebalances:plan", &request).await?;
         return show::plan(&plan, arguments.api.output);
     }
-    consent::ask(&format!("move all data away from shard {name}"), name, arguments.consent)?;
+    consent::ask(&format!("move all data off shard {name}"), name, arguments.consent)?;
     let request = StartRequest {
         until: arguments.until.into(),
         throttle: arguments.throttle.request(),
@@ -128,7 +126,7 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
     let started: Started = api.post(&format!("/api/v1/shards/{name}:drain"), &request).await?;
     if !started.table_jobs.is_empty() {
         let count = started.table_jobs.len();
-        eprintln!("{count} single tables leave, each by a job of its own: shardline job list");
+        eprintln!("moving {count} single tables, one job each: shardline job list");
         wait_for_all(&api, &started.table_jobs, arguments.wait).await?;
     }
     match &started.job {
@@ -141,7 +139,7 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
             match shard.single_tables.len() {
                 0 => println!("✓ shard {name} has no data; next: shardline shard remove {name}"),
                 left => {
-                    println!("{left} single tables are left; next: shardline shard drain {name}")
+                    println!("{left} single tables remain; next: shardline shard drain {name}")
                 }
             }
             Ok(())
@@ -156,7 +154,7 @@ pub(super) fn print_shard(shard: &ShardView, output: Output) -> Result<(), Failu
         Output::Table => println!("{}", shards(std::slice::from_ref(shard))),
     }
     if !shard.home_of.is_empty() {
-        println!("\nHome of databases: {}", shard.home_of.join(", "));
+        println!("\nHome shard of databases: {}", shard.home_of.join(", "));
     }
     if !shard.single_tables.is_empty() {
         println!("Single tables: {}", shard.single_tables.join(", "));
@@ -165,7 +163,7 @@ pub(super) fn print_shard(shard: &ShardView, output: Output) -> Result<(), Failu
         println!("Replicas: {}", shard.replicas.join(", "));
     }
     if let Some(handover) = &shard.handover {
-        println!("Its primary is being replaced: {handover}");
+        println!("Primary handover in progress: {handover}");
     }
     if let Some(problem) = &shard.problem {
         println!("Problem: {problem}");

@@ -1,4 +1,4 @@
-//! How things look on a terminal: tables, sizes, plans, jobs.
+//! Terminal formatting of tables, sizes, rebalance plans and jobs.
 
 use super::{arguments::Output, job::print_json};
 use comfy_table::{Table, presets};
@@ -9,17 +9,17 @@ use shardline_rebalancer::plan::{
     forecast::{Forecast, Spread},
 };
 
-/// How many moves a table shows.
+/// Maximum number of moves listed in a table.
 const MOVES_SHOWN: usize = 50;
 
-/// An empty table without lines.
+/// Creates an empty table with no borders.
 pub(super) fn table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_header(header);
     table
 }
 
-/// Bytes for people.
+/// Formats a byte count with a decimal unit: `38.4 GB`.
 pub(super) fn bytes(number: u64) -> String {
     let units =
         [(1_000_000_000_000, "TB"), (1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
@@ -30,7 +30,7 @@ pub(super) fn bytes(number: u64) -> String {
     }
 }
 
-/// A count for people.
+/// Formats a count with a k, M or G suffix: `81.2M`.
 pub(super) fn count(number: u64) -> String {
     let units = [(1_000_000_000, "G"), (1_000_000, "M"), (10_000, "k")];
     match units.iter().find(|(size, _)| number >= *size) {
@@ -41,7 +41,7 @@ pub(super) fn count(number: u64) -> String {
     }
 }
 
-/// A time for people.
+/// Formats a duration in seconds, minutes or hours.
 pub(super) fn seconds(number: u64) -> String {
     match number {
         0..=99 => format!("{number} s"),
@@ -50,7 +50,6 @@ pub(super) fn seconds(number: u64) -> String {
     }
 }
 
-/// A plan.
 pub(super) fn plan(plan: &RebalancePlan, output: Output) -> Result<(), Failure> {
     match output {
         Output::Json => return print_json(plan),
@@ -60,7 +59,7 @@ pub(super) fn plan(plan: &RebalancePlan, output: Output) -> Result<(), Failure> 
         println!("Nothing to move: {}", plan.goal);
         return Ok(());
     }
-    let mut table = table(&["TABLES", "WHAT", "FROM", "TO", "ROWS", "SIZE"]);
+    let mut table = table(&["TABLES", "UNITS", "FROM", "TO", "ROWS", "SIZE"]);
     for one in plan.moves.iter().take(MOVES_SHOWN) {
         table.add_row([
             one.tables.join(" "),
@@ -76,7 +75,8 @@ pub(super) fn plan(plan: &RebalancePlan, output: Output) -> Result<(), Failure> 
         println!("... and {} more moves", plan.moves.len() - MOVES_SHOWN);
     }
     println!(
-        "\n{} moves · about {} rows · {} · about {:.0} min · reversible until finish · made for catalog {}",
+        "\n{} moves · about {} rows · {} · about {:.0} min · reversible until finish · planned \
+         at catalog epoch {}",
         plan.moves.len(),
         count(plan.rows),
         bytes(plan.bytes),
@@ -92,42 +92,40 @@ pub(super) fn plan(plan: &RebalancePlan, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-/// What a plan would do to the load.
+/// Prints the simulated effect of a plan on the load.
 fn forecast(forecast: &Forecast) {
     if forecast.samples == 0 {
-        println!("\nNo transaction was seen in the last hours: nothing to try the plan with.");
+        println!(
+            "\nCannot simulate the plan: no transactions were observed in the last few hours."
+        );
         return;
     }
     let percent = |part: f64| format!("{:.1} %", part * 100.0);
     println!(
-        "\nThe load from {} to {} ({} transactions, {} of them looked at):",
+        "\nLoad from {} to {} ({} transactions, {} sampled):",
         moment(forecast.from_unix_s),
         moment(forecast.until_unix_s),
         count(forecast.transactions),
         forecast.samples
     );
-    let mut spread = table(&["", "NOW", "THEN"]);
+    let mut spread = table(&["", "CURRENT", "PLANNED"]);
     let (now, then) = (&forecast.now, &forecast.then);
     let rows = [
-        ("statements on one shard", now.single_shard_statements, then.single_shard_statements),
-        (
-            "transactions over several shards",
-            now.distributed_transactions,
-            then.distributed_transactions,
-        ),
+        ("single-shard statements", now.single_shard_statements, then.single_shard_statements),
+        ("distributed transactions", now.distributed_transactions, then.distributed_transactions),
     ];
     for (what, now, then) in rows {
         spread.add_row([what.to_owned(), percent(now), percent(then)]);
     }
     for one in &forecast.shards {
-        spread.add_row([format!("load of {}", one.shard), percent(one.now), percent(one.then)]);
+        spread.add_row([format!("load on {}", one.shard), percent(one.now), percent(one.then)]);
     }
     let busiest = |spread: &Spread| format!("{:.2}", spread.busiest_by_mean);
-    spread.add_row(["busiest shard by the mean one".to_owned(), busiest(now), busiest(then)]);
+    spread.add_row(["busiest shard / mean".to_owned(), busiest(now), busiest(then)]);
     println!("{spread}");
     for one in &forecast.wider {
         println!(
-            "{} calls would go to {:.1} shards in place of {:.1}: shardline sql-stats show {:016x}",
+            "{} calls would go to {:.1} shards instead of {:.1}: shardline sql-stats show {:016x}",
             count(one.calls),
             one.then,
             one.now,
@@ -136,24 +134,24 @@ fn forecast(forecast: &Forecast) {
     }
 }
 
-/// All there is to say about a job.
 pub(super) fn job(job: &JobView) {
-    println!("Job {} · {} · {} · wanted: {}", job.id, job.summary, job.phase, job.wish);
+    println!("Job {} · {} · {} · desired state: {}", job.id, job.summary, job.phase, job.wish);
     println!("  {}", progress(job));
     let lag = job.lag_ms.map_or_else(|| "-".to_owned(), |lag| format!("{lag} ms"));
     let pause = job.pause_ms.map_or_else(|| "-".to_owned(), |pause| format!("{pause} ms"));
     println!(
-        "  lag {lag} (gate {} ms) · longest pause {pause} · {} attempts given up",
+        "  lag {lag} (cutover limit {} ms) · longest pause {pause} · {} aborted cutovers",
         job.lag_gate_ms, job.attempts
     );
-    let limit = job.max_mbps.map_or_else(|| "no limit".to_owned(), |limit| format!("{limit} MB/s"));
+    let limit =
+        job.max_mbps.map_or_else(|| "unlimited".to_owned(), |limit| format!("{limit} MB/s"));
     let window = job.window.as_deref().unwrap_or("always");
     println!(
         "  throttle {limit} · window {window} · driver {}",
         job.driver.as_deref().unwrap_or("-")
     );
     if !job.moves.is_empty() {
-        let mut table = table(&["MOVE", "WHAT", "FROM", "TO", "STATE", "ROWS", "WAITS FOR"]);
+        let mut table = table(&["MOVE", "UNITS", "FROM", "TO", "STATE", "ROWS", "WAITING FOR"]);
         for one in job.moves.iter().take(MOVES_SHOWN) {
             let rows = one.rows_estimated.map_or_else(|| "?".to_owned(), count);
             table.add_row([
@@ -170,14 +168,14 @@ pub(super) fn job(job: &JobView) {
     }
     println!("  last error: {}", job.last_error.as_deref().unwrap_or("none"));
     if !job.waits_for.is_empty() {
-        println!("  waits for: {}", job.waits_for);
+        println!("  waiting for: {}", job.waits_for);
     }
     if !job.next_steps.is_empty() {
         println!("  next: {}", job.next_steps.join(" · "));
     }
 }
 
-/// How far a job is, in one line.
+/// Formats a job's progress as one line.
 pub(super) fn progress(job: &JobView) -> String {
     let rows = job.rows_estimated.map_or_else(|| "?".to_owned(), count);
     let mut line = format!(
@@ -197,7 +195,7 @@ pub(super) fn progress(job: &JobView) -> String {
     if let Some(((felt, limit), share)) = felt.zip(job.share).filter(|_| job.phase == "copying") {
         let percent = share * 100.0;
         line.push_str(&format!(
-            " · {percent:.0} % speed (clients' p99 {felt:.1} of {limit:.1} ms)"
+            " · {percent:.0} % speed (client p99 {felt:.1} ms, limit {limit:.1} ms)"
         ));
     }
     line

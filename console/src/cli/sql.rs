@@ -1,5 +1,5 @@
-//! `shardline sql`: the installed mariadb or mysql client on a cluster or, where there is
-//! none, a plain prompt of our own.
+//! The `shardline sql` command: runs the installed `mariadb` or `mysql` client against a cluster,
+//! or a minimal built-in prompt if neither is installed.
 
 use super::arguments::SqlArguments;
 use mysql_async::{Conn, OptsBuilder, Row, Value, prelude::Queryable};
@@ -20,7 +20,6 @@ struct Target {
     port: u16,
 }
 
-/// Opens the prompt or runs one statement.
 pub(super) fn run(arguments: &SqlArguments) -> Result<(), Failure> {
     let target = target(arguments)?;
     if let Some(client) = installed_client() {
@@ -41,7 +40,7 @@ fn target(arguments: &SqlArguments) -> Result<Target, Failure> {
     };
     let run = running.ok_or_else(|| {
         Failure::new(Reason::Unavailable, format!("no cluster is running in {}", dir.display()))
-            .hint("start one: shardline up; or name another with --dir or --host and --port")
+            .hint("start one with shardline up, or select another with --dir, or --host and --port")
     })?;
     Ok(Target { host: "127.0.0.1".to_owned(), port: run.sql_port })
 }
@@ -55,7 +54,7 @@ fn installed_client() -> Option<PathBuf> {
         .find(|path| path.is_file())
 }
 
-/// Becomes the client; returns only when that failed.
+/// Replaces this process with the client. Returns only on failure.
 fn become_client(client: &PathBuf, target: &Target, arguments: &SqlArguments) -> Failure {
     let mut command = Command::new(client);
     command
@@ -126,7 +125,7 @@ async fn print_results(connection: &mut Conn, statement: &str) -> mysql_async::R
             table.add_row(row.unwrap().iter().map(cell));
         }
         if columns.is_empty() {
-            println!("OK, {} rows changed", result.affected_rows());
+            println!("OK, {} rows affected", result.affected_rows());
         } else {
             println!("{table}\n{count} rows");
         }

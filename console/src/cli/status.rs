@@ -1,5 +1,5 @@
-//! `shardline status`: what the metadata service knows, and whether the shards' servers
-//! answer.
+//! The `shardline status` command: shows the metadata service's view of the cluster and probes each
+//! shard's primary.
 
 use super::arguments::{Output, StatusArguments};
 use comfy_table::{Table, presets};
@@ -13,7 +13,7 @@ use shardline_operations::control::upgrade::ClusterVersionView;
 use std::time::{Duration, Instant};
 use tokio::{io::AsyncReadExt, net::TcpStream, time::timeout};
 
-/// How long a server may take to greet.
+/// Timeout for a server's handshake packet.
 const PROBE_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
@@ -59,7 +59,6 @@ struct ProxyLine {
     renewed_ms_ago: Option<u64>,
 }
 
-/// Shows the cluster.
 pub(super) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let endpoints = endpoints(arguments)?;
     let report = super::runtime("status", 1)?.block_on(gather(endpoints, arguments))?;
@@ -85,13 +84,16 @@ fn endpoints(arguments: &StatusArguments) -> Result<Vec<String>, Failure> {
     };
     running.map(|run| run.meta).ok_or_else(|| {
         Failure::new(Reason::Unavailable, format!("no cluster is running in {}", dir.display()))
-            .hint("start one: shardline up; or name another with --dir or --meta")
+            .hint("start one with shardline up, or select another with --dir or --meta")
     })
 }
 
 async fn gather(endpoints: Vec<String>, arguments: &StatusArguments) -> Result<Report, Failure> {
     let unreachable = |error: &dyn std::error::Error| {
-        Failure::new(Reason::Unavailable, format!("the metadata service: {}", chain(error)))
+        Failure::new(
+            Reason::Unavailable,
+            format!("cannot query the metadata service: {}", chain(error)),
+        )
     };
     let mut config = ClientConfig::new(endpoints);
     config.tls = arguments.tls.files();
@@ -150,7 +152,7 @@ fn report(catalog: &Catalog, status: &ClusterStatus, shards: Vec<ShardLine>) -> 
     }
 }
 
-/// Whether a server greets, and how soon or why not.
+/// Waits for a server's handshake. Returns its state and either the latency or the error.
 async fn probe(address: &ServerAddress) -> (&'static str, String) {
     let begun = Instant::now();
     let greeting = async {
@@ -160,7 +162,7 @@ async fn probe(address: &ServerAddress) -> (&'static str, String) {
     match timeout(PROBE_WAIT, greeting).await {
         Ok(Ok(_)) => ("up", format!("{:.1} ms", begun.elapsed().as_secs_f64() * 1_000.0)),
         Ok(Err(error)) => ("down", error.to_string()),
-        Err(_) => ("down", format!("silent for {} s", PROBE_WAIT.as_secs())),
+        Err(_) => ("down", format!("no response in {} s", PROBE_WAIT.as_secs())),
     }
 }
 
@@ -183,7 +185,7 @@ fn print_tables(report: &Report) {
         let (node, index) = (line.node.to_string(), optional(line.log_index));
         meta.add_row([&node, &line.address, line.role, &index]);
     }
-    let mut proxies = table(&["PROXY", "ADDRESS", "VERSION", "EPOCH", "RENEWED MS AGO"]);
+    let mut proxies = table(&["PROXY", "ADDRESS", "VERSION", "EPOCH", "LEASE RENEWED (MS AGO)"]);
     for line in &report.proxies {
         let (epoch, renewed) = (optional(line.epoch), optional(line.renewed_ms_ago));
         proxies.add_row([&line.proxy, &line.address, &line.version, &epoch, &renewed]);

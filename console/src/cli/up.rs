@@ -1,4 +1,4 @@
-//! `shardline up`: checks what can be checked first, then runs the cluster.
+//! The `shardline up` command: validates its inputs first, then runs the cluster.
 
 use super::arguments::UpArguments;
 use crate::up::{cluster::Cluster, detach, plan::Wishes, summary};
@@ -15,14 +15,14 @@ use shardline_local::{
 use shardline_mysql::version::unsupported_server;
 use std::{env, path::PathBuf, time::Duration};
 
-/// How long a process that has just taken the folder may take to say what it runs.
+/// How long to wait for the process that holds the directory lock to publish its run state.
 const WHO_WAIT: Duration = Duration::from_secs(3);
-/// How long a cluster in the background may take, the demo included.
+/// Startup timeout for a detached cluster, including loading the demo.
 const READY_WAIT: Duration = Duration::from_secs(180);
-/// The same for one that is brought back.
+/// Startup timeout for a detached cluster that is restored from an archive.
 const BACK_WAIT: Duration = Duration::from_secs(24 * 3_600);
 
-/// Runs a cluster, or says that it runs already.
+/// Runs a cluster, or reports that it is already running.
 pub(super) fn run(arguments: &UpArguments) -> Result<(), Failure> {
     if arguments.in_background {
         detach::leave_terminal();
@@ -68,15 +68,15 @@ pub(super) fn run(arguments: &UpArguments) -> Result<(), Failure> {
     result
 }
 
-/// The moment that a new cluster begins with.
+/// Resolves `--archive` and `--at` to a recovery point; `None` without `--archive`.
 fn past(arguments: &UpArguments) -> Result<Option<Past>, Failure> {
     let Some(folder) = &arguments.archive else { return Ok(None) };
     let folder = std::path::absolute(folder)
         .map_err(|error| Failure::new(Reason::Usage, format!("{}: {error}", folder.display())))?;
     let at_ms = match arguments.at.as_deref() {
         Some(text) => Some(parse_ms(text).ok_or_else(|| {
-            Failure::new(Reason::Usage, format!("{text} is no moment"))
-                .hint("write it in UTC, as 2026-11-21 14:05:00")
+            Failure::new(Reason::Usage, format!("invalid time '{text}' for --at"))
+                .hint("use a UTC time such as \"2026-11-21 14:05:00\"")
         })?),
         None => None,
     };
@@ -93,12 +93,13 @@ fn find_programs(arguments: &UpArguments) -> Result<Programs, Failure> {
         None => Ok(programs),
         Some(reason) => {
             let message = format!("{} is not supported: {reason}", programs.server.display());
-            Err(Failure::new(Reason::Unavailable, message).hint("name another with --mariadbd"))
+            Err(Failure::new(Reason::Unavailable, message)
+                .hint("specify another server binary with --mariadbd"))
         }
     }
 }
 
-/// A second `up` on a folder: fine when it asks for what runs.
+/// Handles `up` on a running cluster. Succeeds if the options match what is running.
 fn already_running(folder: &Folder, arguments: &UpArguments) -> Result<(), Failure> {
     let run = who(folder)?;
     let pid = run.pid;
@@ -137,7 +138,7 @@ fn who(folder: &Folder) -> Result<RunState, Failure> {
                 Reason::Precondition,
                 format!("another process is starting or stopping in {}", folder.root().display()),
             )
-            .hint("try again in a moment"));
+            .hint("try again in a few seconds"));
         }
         std::thread::sleep(Duration::from_millis(50));
     }

@@ -1,4 +1,4 @@
-//! `shardline zone`.
+//! The `shardline zone` command.
 
 use super::{access::shown, consent, shard::client, show::table, zone_arguments::ZoneVerb};
 use shardline_admin::exit::{Failure, Reason};
@@ -10,7 +10,6 @@ use shardline_operations::{
 
 const PATH: &str = "/api/v1/zones";
 
-/// Runs one verb.
 pub(super) async fn run(verb: &ZoneVerb) -> Result<(), Failure> {
     let (api, all): (_, Listing<ZoneView>) = match verb {
         ZoneVerb::List(api) => (api, client(api)?.get(PATH).await?),
@@ -27,19 +26,20 @@ pub(super) async fn run(verb: &ZoneVerb) -> Result<(), Failure> {
         ZoneVerb::Switchover(arguments) => {
             let name = &arguments.name;
             if arguments.consent.dry_run {
-                println!("would bring the primaries of all shards into zone {name}");
+                println!("would switch the primaries of all shards to zone {name}");
                 return Ok(());
             }
-            let what = format!("bring the primaries of all shards into zone {name}");
+            let what = format!("switch the primaries of all shards to zone {name}");
             consent::ask(&what, name, arguments.consent)?;
             let path = format!("{PATH}/{name}:switchover");
             let done: ZoneSwitched = client(&arguments.api)?.post(&path, &Empty {}).await?;
             shown(&done, arguments.api.output, || switched(&done))?;
             return match done.left.len() {
                 0 => Ok(()),
-                left => {
-                    Err(Failure::new(Reason::Failed, format!("{left} primaries are elsewhere")))
-                }
+                left => Err(Failure::new(
+                    Reason::Failed,
+                    format!("{left} primaries could not be switched to the zone"),
+                )),
             };
         }
     };
@@ -63,12 +63,15 @@ fn list(zones: &[ZoneView]) -> String {
 
 fn switched(done: &ZoneSwitched) -> String {
     let moved = done.switched.iter().map(|one| {
-        format!("✓ {} is led by {} (before: {}); {} ms", one.shard, one.to, one.from, one.pause_ms)
+        format!(
+            "✓ {}: the primary is now {} (was {}); paused for {} ms",
+            one.shard, one.to, one.from, one.pause_ms
+        )
     });
-    let left = done.left.iter().map(|one| format!("✗ {} is not: {}", one.shard, one.reason));
+    let left = done.left.iter().map(|one| format!("✗ {}: not switched: {}", one.shard, one.reason));
     let lines: Vec<String> = moved.chain(left).collect();
     match lines.is_empty() {
-        true => "✓ all primaries were there already".to_owned(),
+        true => "✓ all primaries are already in the zone".to_owned(),
         false => lines.join("\n"),
     }
 }

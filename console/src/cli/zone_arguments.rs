@@ -1,56 +1,56 @@
-//! What can be written on the command line about zones.
+//! Command-line arguments for zones.
 
 use super::operator_arguments::{ApiArguments, ConsentArguments};
 use clap::{Args, Subcommand};
 
-/// `shardline zone`.
+/// Subcommands of `shardline zone`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ZoneVerb {
-    /// Show all zones, and who is there
+    /// List zones and their members
     List(ApiArguments),
-    /// Say that machines or processes are in a zone
+    /// Assign hosts or processes to a zone
     Assign(ZoneAssignArguments),
-    /// Say that machines or processes are in no zone
+    /// Remove hosts or processes from their zone
     Release(ZoneReleaseArguments),
-    /// Bring the primaries of all shards into a zone, one after the other
+    /// Switch the primaries of all shards to a zone, one shard at a time
     Switchover(ZoneSwitchoverArguments),
 }
 
-/// `shardline zone assign`.
+/// Arguments of `shardline zone assign`.
 #[derive(Args, Clone, Debug)]
 pub struct ZoneAssignArguments {
-    /// The zone
+    /// Zone name
     #[arg(env = "SHARDLINE_ZONE", value_name = "ZONE")]
     pub name: String,
-    /// HOST for a machine with all that runs there, HOST:PORT for one process, or a name as s1-r1
+    /// HOST for everything on a machine, HOST:PORT for one process, or a name such as s1-r1
     #[arg(required = true, value_name = "MEMBER")]
     pub members: Vec<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline zone release`.
+/// Arguments of `shardline zone release`.
 #[derive(Args, Clone, Debug)]
 pub struct ZoneReleaseArguments {
-    /// As for assign
+    /// HOST for everything on a machine, HOST:PORT for one process, or a name such as s1-r1
     #[arg(required = true, value_name = "MEMBER")]
     pub members: Vec<String>,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }
 
-/// `shardline zone switchover`.
+/// Arguments of `shardline zone switchover`.
 #[derive(Args, Clone, Debug)]
 pub struct ZoneSwitchoverArguments {
-    /// The zone
+    /// Zone name
     #[arg(env = "SHARDLINE_ZONE", value_name = "ZONE")]
     pub name: String,
-    /// Whether a person has agreed.
+    /// Confirmation options.
     #[command(flatten)]
     pub consent: ConsentArguments,
-    /// The cluster.
+    /// Connection and output options.
     #[command(flatten)]
     pub api: ApiArguments,
 }

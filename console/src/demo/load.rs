@@ -1,18 +1,18 @@
-//! A light, endless load on the demo's bank: payments of random customers, each one
-//! transaction on one shard, and now and then a report over all shards.
+//! A light, continuous workload for the demo database: payments by random customers, each a
+//! single-shard transaction, and an occasional cross-shard report.
 
 use super::schema::CUSTOMERS;
 use mysql_async::{Conn, Opts, TxOpts, prelude::Queryable};
 use shardline_base::{BackoffConfig, Shutdown};
 use std::time::Duration;
 
-/// A pause between two payments of one client.
+/// Pause between payments by one client.
 const PAUSE: Duration = Duration::from_millis(40);
-/// One report for so many payments.
+/// Average number of payments per report query.
 const PAYMENTS_PER_REPORT: u64 = 50;
 const RECONNECT: BackoffConfig = BackoffConfig { first_ms: 200, longest_ms: 5_000 };
 
-/// Runs one client until told to stop; it comes back after every error.
+/// Runs one client until shutdown, reconnecting after every error.
 pub async fn run(options: Opts, client: u64, shutdown: Shutdown) {
     let mut pauses = RECONNECT.build();
     let mut round = client;

@@ -1,20 +1,20 @@
-//! The bank's tables: one of each kind of placement.
+//! The demo's tables, covering hash, range and list sharding, colocation and broadcast.
 
-/// The demo's database.
+/// Name of the demo database.
 pub const DATABASE: &str = "bank";
-/// Accounts, by hash of the customer.
+/// Number of accounts, which are hash-sharded by customer.
 pub const ACCOUNTS: u32 = 30_000;
-/// Customers; some have two accounts.
+/// Number of customers; some have two accounts.
 pub const CUSTOMERS: u32 = 20_000;
-/// Branches, by list of regions.
+/// Number of branches, which are list-sharded by region.
 pub const BRANCHES: u32 = 60;
-/// Ledger entries, by range of dates.
+/// Number of ledger entries, which are range-sharded by date.
 pub const LEDGER_ENTRIES: u32 = 12_000;
-/// The first of the years that ledger entries are booked in.
+/// The first year that has ledger entries.
 pub const FIRST_YEAR: u32 = 2022;
-/// How many years.
+/// Number of years that the data spans.
 pub const YEARS: u32 = 4;
-/// Currencies, whole on every shard.
+/// Rows of the broadcast `currency` table.
 pub const CURRENCIES: [(&str, &str); 6] = [
     ("CNY", "Renminbi"),
     ("USD", "US dollar"),
@@ -25,12 +25,12 @@ pub const CURRENCIES: [(&str, &str); 6] = [
 ];
 const REGIONS: [&str; 6] = ["north", "east", "south", "west", "centre", "coast"];
 
-/// The region of a branch.
+/// Returns the region of a branch.
 pub fn region_of(branch: u32) -> &'static str {
     REGIONS[branch as usize % REGIONS.len()]
 }
 
-/// The columns that rows are inserted with.
+/// Returns the column list for inserts into `table`.
 pub fn columns(table: &str) -> &'static str {
     match table {
         "currency" => "code,name",
@@ -41,7 +41,7 @@ pub fn columns(table: &str) -> &'static str {
     }
 }
 
-/// The statements that make the empty bank on these shards.
+/// Returns the statements that create the empty demo database on these shards.
 pub fn statements(shards: &[String]) -> Vec<String> {
     vec![
         format!("DROP DATABASE IF EXISTS {DATABASE}"),
@@ -76,7 +76,7 @@ pub fn statements(shards: &[String]) -> Vec<String> {
     ]
 }
 
-/// A year's interval for each shard in turn, the last without end.
+/// Assigns one year to each shard in turn; the last range is unbounded.
 fn ranges(shards: &[String]) -> String {
     let last = YEARS.min(shards.len() as u32).max(1);
     let units: Vec<String> = (0..last)
@@ -92,7 +92,7 @@ fn ranges(shards: &[String]) -> String {
     units.join(", ")
 }
 
-/// The regions dealt out to the shards; the first shard takes every other region.
+/// Assigns the regions to shards round-robin; the first shard is the default.
 fn lists(shards: &[String]) -> String {
     let mut units: Vec<String> = Vec::new();
     for (number, shard) in shards.iter().take(REGIONS.len()).enumerate() {

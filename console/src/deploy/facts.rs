@@ -1,4 +1,4 @@
-//! What a host is like, and what speaks against putting a cluster on it.
+//! Gathers facts about a host and checks them for problems that prevent deployment.
 
 use super::{files, plan::HostPlan};
 use serde::{Deserialize, Serialize};
@@ -6,41 +6,42 @@ use shardline_admin::exit::Failure;
 use shardline_local::{Programs, ports};
 use std::path::Path;
 
-/// What a host says of itself.
+/// The facts that a host reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Facts {
     /// Whether the command runs as root.
     pub root: bool,
-    /// Whether systemd runs the machine.
+    /// Whether the host runs systemd.
     pub systemd: bool,
-    /// The version of its MariaDB or MySQL, or why there is none that can be used.
+    /// The MariaDB or MySQL version, or why none is usable. `None` if no server is planned.
     pub server: Option<Result<String, String>>,
-    /// Free space where data goes, in MiB.
+    /// Free space for the data directory, in MiB.
     pub free_mib: u64,
-    /// Ports that the cluster wants and somebody else has, with who it is.
+    /// One message for each required port that another process is using.
     pub taken: Vec<String>,
-    /// What was put there before.
+    /// The plan of an earlier deployment, if any.
     pub installed: Option<HostPlan>,
-    /// The version that it ran before that.
+    /// The build that ran before the installed one, if any.
     pub previous: Option<String>,
-    /// Its clock, in seconds since 1970.
+    /// The host's clock, in Unix seconds.
     pub unix_s: u64,
 }
 
-/// The least free space for data, in MiB.
+/// Minimum free space for data, in MiB.
 const FREE_MIB_MIN: u64 = 1_024;
-/// How far clocks may be apart, in seconds: certificates, statistics and journals tell times.
+/// Maximum clock skew in seconds. Certificates, statistics and journals rely on timestamps.
 const CLOCKS_APART_S_MAX: u64 = 10;
 
-/// Looks at this machine.
+/// Gathers facts about this host.
 ///
 /// # Errors
-/// What it was told before cannot be read.
+/// The installed `host.json` cannot be read.
 pub fn look(plan: &HostPlan) -> Result<Facts, Failure> {
     let installed = files::known()?;
     let ours = installed.as_ref().map(HostPlan::ports).unwrap_or_default();
     let foreign = plan.ports().into_iter().filter(|port| !ours.contains(port));
-    let taken = foreign.filter_map(|port| Some(format!("port {port} by {}", ports::holder(port)?)));
+    let taken = foreign
+        .filter_map(|port| Some(format!("port {port} is in use by {}", ports::holder(port)?)));
     Ok(Facts {
         root: rustix::process::geteuid().is_root(),
         systemd: Path::new("/run/systemd/system").is_dir(),
@@ -57,36 +58,49 @@ pub fn look(plan: &HostPlan) -> Result<Facts, Failure> {
     })
 }
 
-/// Free space under the folder that data goes to, or will.
+/// Returns the free space in MiB on the file system that holds, or will hold, the data.
 fn free_mib() -> Option<u64> {
     let folder = if Path::new(files::DATA).is_dir() { files::DATA } else { "/var/lib" };
     let found = rustix::fs::statvfs(folder).ok()?;
     Some(found.f_bavail.saturating_mul(found.f_frsize) >> 20)
 }
 
-/// What speaks against it, in a sentence each with what to do.
+/// Returns one message for each problem that prevents deployment on this host.
 pub fn problems(plan: &HostPlan, facts: &Facts, unix_s: u64) -> Vec<String> {
     let mut found = Vec::new();
     if !facts.root {
-        found.push("not root there: let ssh log in as root, or as somebody with sudo".to_owned());
+        found
+            .push("not running as root: log in over SSH as root or as a user with sudo".to_owned());
     }
     if !facts.systemd {
-        found.push("its machine is not run by systemd, which keeps the processes".to_owned());
+        found.push(
+            "systemd is not running; it is required to manage the cluster's processes".to_owned(),
+        );
     }
     if let Some(Err(why)) = &facts.server {
-        found.push(format!("{why}: apt-get install mariadb-server-core mariadb-client"));
+        found.push(format!("{why}: run apt-get install mariadb-server-core mariadb-client"));
     }
     if facts.free_mib < FREE_MIB_MIN && !plan.servers.is_empty() {
-        found.push(format!("{} MiB are free in /var/lib, not {FREE_MIB_MIN}", facts.free_mib));
+        found.push(format!(
+            "only {} MiB free in /var/lib; at least {FREE_MIB_MIN} MiB are required",
+            facts.free_mib
+        ));
     }
-    found.extend(facts.taken.iter().map(|taken| format!("{taken} is taken: name another")));
+    found.extend(
+        facts
+            .taken
+            .iter()
+            .map(|taken| format!("{taken}: stop that process or choose another port")),
+    );
     let apart_s = facts.unix_s.abs_diff(unix_s);
     if apart_s > CLOCKS_APART_S_MAX {
-        found.push(format!("its clock is {apart_s} s away from this machine's: use NTP"));
+        found.push(format!(
+            "the clock is {apart_s} s off from this machine's: synchronize both with NTP"
+        ));
     }
     let Some(installed) = &facts.installed else { return found };
     if installed.cluster != plan.cluster {
-        found.push(format!("the cluster {} is there already", installed.cluster));
+        found.push(format!("another cluster, {}, is already deployed there", installed.cluster));
     }
     found
 }
@@ -129,7 +143,7 @@ mod tests {
         let other = HostPlan { cluster: "shop".into(), ..plan() };
         let facts = Facts {
             server: Some(Err("no mariadbd".into())),
-            taken: vec!["port 4306 by mysqld (pid 7)".into()],
+            taken: vec!["port 4306 is in use by mysqld (pid 7)".into()],
             installed: Some(other),
             unix_s: 60,
             ..Facts::default()

@@ -1,4 +1,4 @@
-//! The files of a host: where they are, who may read them, and which of them are not as they should be.
+//! The files on a deployed host: their paths, their permissions, and idempotent updates to them.
 
 use super::{
     plan::{FORMAT, HostPlan, Order, Part, Secrets, ServerPart},
@@ -19,28 +19,28 @@ use std::{
     process::Command,
 };
 
-/// The programs, a folder for each version, and `current`.
+/// Holds the binaries: one directory per build, and the `current` symlink.
 pub const PROGRAMS: &str = "/opt/shardline";
 const VERSIONS: &str = "/opt/shardline/versions";
-/// Data of metadata node and database servers.
+/// Data directory of the metadata node and the database servers.
 pub const DATA: &str = "/var/lib/shardline";
-/// Sockets of database servers.
+/// Directory of the database servers' Unix sockets.
 pub const SOCKETS: &str = "/var/lib/shardline/sockets";
-/// Configuration and secrets.
+/// Directory of configuration files and secrets.
 pub const CONFIGURATION: &str = "/etc/shardline";
-/// What the host is, as it was told.
+/// The installed [`HostPlan`].
 pub const PLAN: &str = "/etc/shardline/host.json";
-/// The password of the cluster's account on its database servers.
+/// Password of the cluster's account on its database servers.
 pub const PASSWORD: &str = "/etc/shardline/backend.password";
-/// The certificate of what signs certificates.
+/// The CA certificate.
 pub const AUTHORITY: &str = "/etc/shardline/tls/ca.pem";
-/// Its key, which only root reads.
+/// The CA's private key, readable only by root.
 pub const AUTHORITY_KEY: &str = "/etc/shardline/tls/ca-key.pem";
 /// The host's certificate.
 pub const CERTIFICATE: &str = "/etc/shardline/tls/host.pem";
-/// The key of the host's certificate.
+/// The private key of the host's certificate.
 pub const KEY: &str = "/etc/shardline/tls/host-key.pem";
-/// The token of commands that are run on the host.
+/// API token for commands run on the host.
 pub const TOKEN: &str = "/etc/shardline/console.token";
 
 const TLS: &str = "/etc/shardline/tls";
@@ -48,12 +48,12 @@ const SERVERS: &str = "/var/lib/shardline/servers";
 const UNITS: &str = "/etc/systemd/system";
 const WRAPPER: &str = "/usr/local/bin/shardline";
 const USER: &str = "shardline";
-/// Programs that stay, besides those that run or ran last.
+/// Number of recent builds to keep, in addition to the current and previous ones.
 const VERSIONS_KEPT: usize = 4;
-/// Random bytes of a token.
+/// Number of random bytes in a token.
 const TOKEN_BYTES: usize = 24;
 
-/// What people run on the host: the program, told which cluster.
+/// The `shardline` wrapper script for operators, which points the binary at this cluster.
 const WRAPPER_TEXT: &str = "\
 #!/bin/sh
 # The cluster of this host, for whoever may read its token. Variables that are set already win.
@@ -61,7 +61,7 @@ const WRAPPER_TEXT: &str = "\
 exec /opt/shardline/current/shardline \"$@\"
 ";
 
-/// Who may read a file.
+/// Permission class of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum For {
     Everybody,
@@ -70,15 +70,15 @@ enum For {
     Execution,
 }
 
-/// The numbers of the system's account that runs everything.
+/// The uid and gid of the system account that runs all processes.
 struct Owner {
     user: u32,
     group: u32,
 }
 
-/// Writes what is missing or different; which parts must be started again to follow it.
+/// Writes missing or changed files. Returns the processes that need a restart as a result.
 pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
-    NewerFormat::check("the order", order.plan.format, FORMAT)?;
+    NewerFormat::check("the deployment request", order.plan.format, FORMAT)?;
     let (plan, owner) = (&order.plan, owner()?);
     for folder in [CONFIGURATION, TLS] {
         fs::create_dir_all(folder).map_err(|error| failed("create", folder, error))?;
@@ -112,8 +112,8 @@ pub(super) fn write(order: &Order) -> Result<BTreeSet<Part>, Failure> {
     Ok(changed)
 }
 
-/// The password, what certificates are signed by, the host's own one, and the token of its commands; whether any
-/// but the last is new.
+/// Writes the password, the CA, the host certificate and the API token. Returns whether any of them
+/// except the token changed.
 fn write_secrets(order: &Order, known: Option<&HostPlan>, owner: &Owner) -> Result<bool, Failure> {
     let (plan, authority) = (&order.plan, &order.secrets.authority);
     let mut new = put(PASSWORD, &order.secrets.password, For::Program, owner)?;
@@ -133,7 +133,7 @@ fn write_secrets(order: &Order, known: Option<&HostPlan>, owner: &Owner) -> Resu
     Ok(new)
 }
 
-/// The variables of processes and of people; which processes have others than before.
+/// Writes the environment files and wrapper. Returns the processes whose environment changed.
 fn write_variables(
     plan: &HostPlan,
     servers: Option<&Programs>,
@@ -158,10 +158,10 @@ fn write_variables(
     Ok(changed)
 }
 
-/// The secrets of the cluster, as this host has them.
+/// Reads the cluster's secrets from this host.
 ///
 /// # Errors
-/// They are not there, or not for who asks.
+/// The files are missing, or the caller may not read them.
 pub(super) fn secrets() -> Result<Secrets, Failure> {
     let read = |path: &str| fs::read_to_string(path).map_err(|error| failed("read", path, error));
     Ok(Secrets {
@@ -170,10 +170,10 @@ pub(super) fn secrets() -> Result<Secrets, Failure> {
     })
 }
 
-/// What this host was told to be before, if anything.
+/// Reads this host's installed plan; `None` if the host was never deployed.
 ///
 /// # Errors
-/// It was told something that cannot be read: it is not to be taken for a new one, which would get other secrets.
+/// The plan is unreadable. Treating the host as new would give it different secrets.
 pub(super) fn known() -> Result<Option<HostPlan>, Failure> {
     read_plan(Path::new(PLAN))
 }
@@ -188,12 +188,12 @@ pub(crate) fn read_plan(path: &Path) -> Result<Option<HostPlan>, Failure> {
     };
     shardline_admin::format::check(&name, &text, FORMAT)?;
     serde_json::from_slice(&text).map(Some).map_err(|error| {
-        Failure::new(Reason::Failed, format!("{name} is not understood: {error}"))
-            .hint("bring it back from a backup, or use the program that wrote it")
+        Failure::new(Reason::Failed, format!("cannot parse {name}: {error}"))
+            .hint("restore it from a backup, or use the Shardline build that wrote it")
     })
 }
 
-/// Servers that would run otherwise if they were started now.
+/// Returns the database servers whose settings differ from the installed plan.
 fn servers_that_differ(known: Option<&HostPlan>, plan: &HostPlan) -> Vec<Part> {
     let same = |part: &ServerPart| {
         known.is_some_and(|known| known.servers.contains(part) && known.tuning == plan.tuning)
@@ -202,7 +202,7 @@ fn servers_that_differ(known: Option<&HostPlan>, plan: &HostPlan) -> Vec<Part> {
     differ.map(|part| Part::Server(part.name.clone())).collect()
 }
 
-/// Makes a version the one that is run; whether it was another, which stays for a way back.
+/// Makes `program` the current build, keeping the old one for rollback. True if it changed.
 fn switch(program: &str) -> Result<bool, Failure> {
     let before = version("current");
     if before.as_deref() == Some(program) {
@@ -216,7 +216,7 @@ fn switch(program: &str) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Old programs only take room. The newest stay, since somebody may be about to run one.
+/// Deletes old builds. The newest are kept, because a rollout may be about to run one.
 fn remove_old_versions() {
     let folders = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
     let mut found: Vec<_> = folders
@@ -227,26 +227,26 @@ fn remove_old_versions() {
     for (_, path) in found.iter().rev().skip(VERSIONS_KEPT) {
         let name = path.file_name().and_then(|name| name.to_str());
         if !linked.iter().any(|linked| linked.as_deref() == name) {
-            // It is tried again at the next change.
+            // A failed removal is retried at the next version switch.
             let _ = fs::remove_dir_all(path);
         }
     }
 }
 
-/// The version that a link leads to.
+/// Returns the build that a symlink points to.
 fn version(link: &str) -> Option<String> {
     let target = fs::read_link(Path::new(PROGRAMS).join(link)).ok()?;
     Some(target.file_name()?.to_str()?.to_owned())
 }
 
-/// The version that was run before the current one.
+/// Returns the build that ran before the current one.
 pub(super) fn previous() -> Option<String> {
     version("previous")
 }
 
 fn link(name: &str, program: &str) -> Result<(), Failure> {
     let (path, draft) = (format!("{PROGRAMS}/{name}"), format!("{PROGRAMS}/{name}.new"));
-    // What an interrupted attempt left is in nobody's way.
+    // Remove any link left by an interrupted attempt.
     let _ = fs::remove_file(&draft);
     symlink(format!("versions/{program}"), &draft)
         .and_then(|()| fs::rename(&draft, &path))
@@ -257,13 +257,13 @@ fn variables(all: &[(&'static str, String)]) -> String {
     all.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
 }
 
-/// As a shell reads them; those that are set stay.
+/// Renders the client variables as shell exports that keep any value already set.
 fn client(plan: &HostPlan) -> String {
     let lines = units::client(plan).into_iter();
     lines.map(|(name, value)| format!("export {name}=\"${{{name}-{value}}}\"\n")).collect()
 }
 
-/// Writes a file, whole or not at all, unless it is as it should be; whether it was not.
+/// Writes a file atomically unless it already has this content. Returns whether it wrote.
 fn put(path: &str, text: &str, reader: For, owner: &Owner) -> Result<bool, Failure> {
     if fs::read(path).is_ok_and(|found| found == text.as_bytes()) {
         return Ok(false);
@@ -289,7 +289,7 @@ fn put(path: &str, text: &str, reader: For, owner: &Owner) -> Result<bool, Failu
     Ok(true)
 }
 
-/// The account that everything runs as; it is made when it is not there.
+/// Returns the system account that runs all processes, creating it if necessary.
 fn owner() -> Result<Owner, Failure> {
     if let Some(owner) = find_owner() {
         return Ok(owner);
@@ -297,11 +297,12 @@ fn owner() -> Result<Owner, Failure> {
     let mut command = Command::new("useradd");
     command.args(["--system", "--user-group", "--no-create-home", "--home-dir", DATA]);
     let made = command.args(["--shell", "/usr/sbin/nologin", USER]).output();
-    let made =
-        made.map_err(|error| Failure::new(Reason::Unavailable, format!("useradd: {error}")))?;
+    let made = made.map_err(|error| {
+        Failure::new(Reason::Unavailable, format!("cannot run useradd: {error}"))
+    })?;
     find_owner().ok_or_else(|| {
         let said = String::from_utf8_lossy(&made.stderr).trim().to_owned();
-        Failure::new(Reason::Failed, format!("cannot make the account {USER}: {said}"))
+        Failure::new(Reason::Failed, format!("cannot create the system account {USER}: {said}"))
     })
 }
 

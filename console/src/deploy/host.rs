@@ -1,4 +1,4 @@
-//! The host's side: what `shardline host ...` does on its own machine.
+//! The host side of a deployment: the implementation of the `shardline host` commands.
 
 use super::{
     files, layout, members,
@@ -25,32 +25,32 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long metadata nodes may take to agree after one was started.
+/// How long metadata nodes may take to catch up after one of them starts.
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(60);
-/// Between two looks at them.
+/// Interval between polls of the metadata nodes.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// The share of a machine's memory that its servers' caches get together.
+/// Fraction of a host's memory given to the buffer pools of all its servers.
 const MEMORY_SHARE: f64 = 0.5;
-/// The largest redo log, in MiB: recovery reads all of it.
+/// Maximum redo log size in MiB; crash recovery reads all of it.
 const REDO_LOG_MIB_MAX: u32 = 4_096;
-/// The smallest cache of a server, in MiB.
+/// Minimum buffer pool size in MiB.
 const BUFFER_POOL_MIB_MIN: u64 = 64;
 
-/// What became of the files.
+/// The state of a host's processes after its files were written.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Written {
-    /// Processes that run by what was there before.
+    /// Processes that are running with an outdated configuration or build.
     pub stale: BTreeSet<Part>,
-    /// Processes that do not run.
+    /// Processes that are not running.
     pub stopped: BTreeSet<Part>,
-    /// Processes that the host had before, and is not to have any more. They run.
+    /// Processes that are no longer in the plan but have not been stopped.
     pub surplus: BTreeSet<Part>,
 }
 
-/// Writes the files; nothing is started or stopped, but the next start of the machine starts all.
+/// Writes the files and enables the units at boot, without starting or stopping anything.
 ///
 /// # Errors
-/// A file cannot be written, or systemd refuses.
+/// A file cannot be written, or `systemctl` fails.
 pub fn write(order: &Order) -> Result<Written, Failure> {
     let before = files::known()?.map(|plan| plan.parts()).unwrap_or_default();
     let changed = files::write(order)?;
@@ -67,27 +67,27 @@ pub fn write(order: &Order) -> Result<Written, Failure> {
     Ok(Written { stale: changed.intersection(&running).cloned().collect(), stopped, surplus })
 }
 
-/// The secrets of the cluster, for another host of it.
+/// Returns the cluster's secrets, for deploying another host.
 ///
 /// # Errors
-/// They are not here.
+/// This host does not have them.
 pub fn secrets() -> Result<Secrets, Failure> {
     files::secrets()
 }
 
-/// Starts processes, or starts them again. Returns when all of them are ready.
+/// Starts processes, or restarts them if `again`. Returns when all are ready.
 ///
 /// # Errors
-/// One does not start, and the last that it said.
+/// A process fails to start. The error quotes its last log line.
 pub fn start(parts: &BTreeSet<Part>, again: bool) -> Result<(), Failure> {
     let verb = if again { "restart" } else { "start" };
     for part in parts {
         let unit = part.unit();
         if let Err(failure) = systemctl(&[verb, &unit]) {
-            // It would be tried for ever.
+            // Otherwise systemd would restart it forever.
             let _ = systemctl(&["stop", &unit]);
             let said = last_words(&unit);
-            let message = format!("the {part} does not start: {said}");
+            let message = format!("the {part} failed to start: {said}");
             return Err(Failure::new(Reason::Failed, message)
                 .hint(failure.hint.unwrap_or_else(|| format!("journalctl -u {unit}"))));
         }
@@ -95,22 +95,22 @@ pub fn start(parts: &BTreeSet<Part>, again: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Ends processes for good; their data stays.
+/// Stops and disables processes, keeping their data.
 ///
 /// # Errors
-/// Systemd refuses.
+/// `systemctl` fails.
 pub fn end(parts: &BTreeSet<Part>) -> Result<(), Failure> {
     parts.iter().try_for_each(|part| systemctl(&["disable", "--quiet", "--now", &part.unit()]))
 }
 
-/// The last line that a process wrote into the journal by itself.
+/// Returns the unit's last error line in the journal, or else its last line.
 fn last_words(unit: &str) -> String {
     let mut command = Command::new("journalctl");
     command.args(["-u", unit, "-n", "20", "-o", "cat", "--no-pager"]);
     let output = command.output().map(|output| output.stdout).unwrap_or_default();
     let text = String::from_utf8_lossy(&output);
     let mut ours = text.lines().filter(|line| line.contains("error") || line.contains("ERROR"));
-    let last = ours.next_back().or_else(|| text.lines().next_back()).unwrap_or("it said nothing");
+    let last = ours.next_back().or_else(|| text.lines().next_back()).unwrap_or("no log output");
     last.trim_start_matches("error: ").to_owned()
 }
 
@@ -126,15 +126,15 @@ fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
     Err(Failure::new(Reason::Failed, format!("systemctl {}: {said}", arguments.join(" "))))
 }
 
-/// Waits until the metadata nodes have a leader and every one has all that was decided, so that
-/// another of them may go.
+/// Waits until the metadata nodes have a leader and all have caught up, so that another one can be
+/// restarted safely.
 ///
 /// # Errors
-/// They do not get there in a minute, and which one is behind.
+/// They do not catch up within 60 s. The error names the lagging node.
 pub async fn settle(plan: &HostPlan) -> Result<(), Failure> {
     let begun = Instant::now();
     let meta = connect(plan).await?;
-    let mut why = "they do not answer".to_owned();
+    let mut why = "no response".to_owned();
     while begun.elapsed() < SETTLE_MAX {
         match meta.cluster_status().await {
             Ok(status) => match behind(&status) {
@@ -145,16 +145,16 @@ pub async fn settle(plan: &HostPlan) -> Result<(), Failure> {
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Err(Failure::new(Reason::TimedOut, format!("the metadata nodes do not settle: {why}")))
+    Err(Failure::new(Reason::TimedOut, format!("timed out waiting for the metadata nodes: {why}")))
 }
 
-/// Why another metadata node cannot go now.
+/// Returns why it is not yet safe to stop a metadata node, or `None` if it is safe.
 pub(super) fn behind(status: &ClusterStatus) -> Option<String> {
     if !status.confirmed {
-        return Some("no majority confirms a leader".to_owned());
+        return Some("no leader is confirmed by a majority".to_owned());
     }
     let late = status.nodes.iter().find(|node| node.matched_index < status.applied_index)?;
-    Some(format!("node {} ({}) has not got everything", late.id, late.address))
+    Some(format!("node {} ({}) has not caught up", late.id, late.address))
 }
 
 async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure> {
@@ -169,7 +169,7 @@ async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure>
         match MetaClient::connect(config.clone(), &Shutdown::new()).await {
             Ok(client) => return Ok(client),
             Err(error) if begun.elapsed() > SETTLE_MAX => {
-                let message = format!("the metadata service: {}", chain(&error));
+                let message = format!("cannot connect to the metadata service: {}", chain(&error));
                 return Err(Failure::new(Reason::Unavailable, message));
             }
             Err(_) => tokio::time::sleep(PAUSE).await,
@@ -177,7 +177,7 @@ async fn connect(plan: &HostPlan) -> Result<std::sync::Arc<MetaClient>, Failure>
     }
 }
 
-/// Makes the nodes of a plan the metadata nodes of the cluster, where this host has one by what it was told before.
+/// Sets the metadata membership to `wanted`, connecting through the nodes in `plan`.
 ///
 /// # Errors
 /// See [`members::set`].
@@ -188,10 +188,10 @@ pub async fn set_members(plan: &HostPlan, wanted: &BTreeMap<u64, String>) -> Res
     set
 }
 
-/// Writes the first catalog, unless there is one, and gives the servers of replica groups their parts.
+/// Bootstraps the catalog if it has no shards, then sets up replication on each shard.
 ///
 /// # Errors
-/// The metadata service or a server cannot be reached.
+/// The metadata service or a server is unreachable.
 pub async fn sow(plan: &HostPlan, changes: Vec<Change>) -> Result<(), Failure> {
     let meta = connect(plan).await?;
     if meta.catalog().shards.is_empty() {
@@ -219,24 +219,24 @@ pub async fn cluster_version(plan: &HostPlan) -> Result<ClusterVersion, Failure>
     Ok(meta.catalog().version)
 }
 
-/// What this host was told to be.
+/// Returns this host's installed plan.
 ///
 /// # Errors
-/// It was told nothing.
+/// The host was never deployed.
 pub fn known_plan() -> Result<HostPlan, Failure> {
     files::known()?.ok_or_else(|| {
-        Failure::new(Reason::Precondition, format!("there is no {}", files::PLAN))
-            .hint("this is for hosts of `shardline cluster deploy`")
+        Failure::new(Reason::Precondition, format!("{} does not exist", files::PLAN))
+            .hint("this command runs only on hosts set up by `shardline cluster deploy`")
     })
 }
 
-/// Becomes a database server of this host; its data folder is made when it is not there. Returns only when
-/// that failed.
+/// Replaces this process with the named database server, creating its data directory if necessary.
+/// Returns only on failure.
 pub fn become_server(name: &str) -> Failure {
     let prepared = || -> Result<Command, Failure> {
         let plan = known_plan()?;
         let server = plan.servers.iter().find(|server| server.name == name).ok_or_else(|| {
-            Failure::new(Reason::Precondition, format!("this host has no server {name}"))
+            Failure::new(Reason::Precondition, format!("this host has no server named {name}"))
         })?;
         let programs = Programs::find(None, &Programs::default_folders())?;
         let settings = settings(&plan, server, &programs);
@@ -271,7 +271,7 @@ fn settings(plan: &HostPlan, server: &ServerPart, programs: &Programs) -> Server
     let alone = "--require-secure-transport=ON".to_owned();
     let redo = format!("--innodb-log-file-size={}M", redo_log_mib(tuning.buffer_pool_mib));
     let redo = programs.is_mariadb().then_some(redo);
-    // What the owner says comes last and wins.
+    // The user's options come last, so they take precedence.
     tuning.options.splice(0..0, tls.into_iter().chain([alone]).chain(redo));
     ServerSettings {
         data_dir: folder.join("data"),
@@ -284,13 +284,13 @@ fn settings(plan: &HostPlan, server: &ServerPart, programs: &Programs) -> Server
     }
 }
 
-/// What is left for a server's cache where nobody says: half of the machine, shared by its servers.
+/// Returns the default buffer pool size: 50% of the host's memory, split among its servers.
 fn buffer_pool_mib(memory_mib: u64, servers: usize) -> u32 {
     let share = (memory_mib as f64 * MEMORY_SHARE) as u64 / servers.max(1) as u64;
     u32::try_from(share.max(BUFFER_POOL_MIB_MIN)).unwrap_or(u32::MAX)
 }
 
-/// A redo log that does not make a cache of this size write its pages again and again.
+/// Returns a redo log size large enough to avoid constant flushing of this buffer pool.
 fn redo_log_mib(buffer_pool_mib: u32) -> u32 {
     (buffer_pool_mib / 4).clamp(REDO_LOG_MIB, REDO_LOG_MIB_MAX)
 }

@@ -1,4 +1,4 @@
-//! What runs on which host, from `cluster.yaml` alone.
+//! Decides which processes run on which host, based only on `cluster.yaml`.
 
 use super::{
     files,
@@ -15,31 +15,31 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// A host and how to get there.
+/// A host's plan and its SSH destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostLayout {
-    /// What `ssh` is told.
+    /// The destination passed to `ssh`.
     pub destination: String,
-    /// Whether the file wants a metadata node there.
+    /// The host's `meta` setting; `None` if the file leaves it open.
     pub meta: Option<bool>,
-    /// What it is to be. The program's version is not known here.
+    /// The host's plan. Its `program` is filled in later.
     pub plan: HostPlan,
 }
 
-/// What the hosts of a file are to be, by name.
+/// Returns the layout of every host in the file, ordered by name.
 ///
 /// # Errors
-/// The file does not say enough, or contradicts itself.
+/// The file is incomplete or inconsistent.
 pub fn of(file: &ClusterFile) -> Result<Vec<HostLayout>, String> {
     if file.hosts.is_empty() {
-        return Err("no hosts: write where the cluster is to be, as \
-                    `hosts: {db1: {address: 10.0.0.1}, ...}`"
-            .into());
+        return Err("no hosts are defined: add `hosts: {db1: {address: 10.0.0.1}, ...}`".into());
     }
     let Some(ShardsSpec::Servers(shards)) = file.shards.as_ref().map(|shards| &shards.value) else {
-        return Err("shards must name their servers: \
-                    `shards: {s1: {primary: \"db1:3311\", replicas: [\"db2:3311\"]}, ...}`"
-            .into());
+        return Err(
+            "shards must list their servers: `shards: {s1: {primary: \"db1:3311\", replicas: \
+             [\"db2:3311\"]}, ...}`"
+                .into(),
+        );
     };
     let addresses: BTreeSet<IpAddr> = file.hosts.values().map(|host| host.address).collect();
     if addresses.len() != file.hosts.len() {
@@ -69,21 +69,21 @@ pub fn of(file: &ClusterFile) -> Result<Vec<HostLayout>, String> {
     choose_metadata_nodes(&mut hosts, &BTreeMap::new())?;
     match hosts.iter().any(|host| host.plan.sql_port.is_some()) {
         true => Ok(hosts),
-        false => Err("no host has a proxy: nobody could use the cluster".into()),
+        false => Err("no host has a proxy; clients need at least one".into()),
     }
 }
 
-/// Where the others reach a host's metadata node.
+/// Returns the address of a host's metadata node.
 pub fn member(host: IpAddr) -> String {
     SocketAddr::new(host, META_PORT).to_string()
 }
 
-/// The Unix socket of a server, for what runs on its host. No other host has one of that name.
+/// Returns a server's Unix socket path, which is unique across all hosts.
 pub fn socket(listen: SocketAddr) -> String {
     format!("{}/{}-{}.sock", files::SOCKETS, listen.ip(), listen.port())
 }
 
-/// Tells the servers that are to run on hosts by their sockets too.
+/// Adds the Unix socket path to the address of each server that runs on one of `hosts`.
 pub fn with_sockets(shards: &mut [SeedShard], hosts: &[HostLayout]) {
     let servers = || hosts.iter().flat_map(|host| &host.plan.servers).map(|server| server.listen);
     for address in
@@ -95,11 +95,11 @@ pub fn with_sockets(shards: &mut [SeedShard], hosts: &[HostLayout]) {
     }
 }
 
-/// Says which hosts have a metadata node, and its number. `known` are the nodes that there are: they stay where they
-/// are unless the file says otherwise, and no number is given twice.
+/// Assigns metadata nodes and their ids to hosts. The existing nodes in `known` stay where they are
+/// unless the file says otherwise, and ids are never reused.
 ///
 /// # Errors
-/// The file wants another number of them than 1, 3 or 5.
+/// The file asks for a number of nodes other than 1, 3 or 5.
 pub fn choose_metadata_nodes(
     hosts: &mut [HostLayout],
     known: &BTreeMap<u64, String>,
@@ -122,7 +122,9 @@ pub fn choose_metadata_nodes(
     }
     if ![1, 3, 5].contains(&chosen.len()) {
         let count = chosen.len();
-        return Err(format!("{count} hosts are to have metadata nodes: 1, 3 or 5 can"));
+        return Err(format!(
+            "{count} hosts would run a metadata node; the number must be 1, 3 or 5"
+        ));
     }
     let mut free = known.keys().max().unwrap_or(&0) + 1..;
     let mut members = BTreeMap::new();
@@ -135,7 +137,7 @@ pub fn choose_metadata_nodes(
     Ok(())
 }
 
-/// The servers that are to run on hosts, by the host's address. Others run already, or elsewhere.
+/// Groups the servers by host IP. Servers with an unresolved host name are managed externally.
 fn servers(
     shards: &BTreeMap<String, ShardSpec>,
 ) -> Result<BTreeMap<IpAddr, Vec<ServerPart>>, String> {
@@ -146,11 +148,14 @@ fn servers(
             let address = server_address(text, None)?;
             let Ok(host) = address.host.parse::<IpAddr>() else { continue };
             let listen = SocketAddr::new(host, address.port);
-            // The same wherever the server is named, and whatever else is: replicas know each other by it.
+            // Derived from the address alone, so it is stable: replicas identify servers by it.
             let server_id =
                 (xxhash_rust::xxh3::xxh3_64(listen.to_string().as_bytes()) >> 33) as u32;
             if !ids.insert(server_id.max(1)) {
-                return Err(format!("{listen} is named twice, or needs another port"));
+                return Err(format!(
+                    "{listen} is listed twice, or its server id collides and it needs another \
+                     port"
+                ));
             }
             servers.entry(host).or_default().push(ServerPart {
                 name: format!("{shard}-{}", address.port),
@@ -163,7 +168,7 @@ fn servers(
     Ok(servers)
 }
 
-/// How servers run. A buffer pool of 0 is chosen by the host, which knows its memory.
+/// Returns the server settings. A buffer pool size of 0 lets the host choose from its memory.
 fn tuning(file: &ClusterFile) -> ServerTuning {
     let usual = ServerTuning::default();
     ServerTuning {
@@ -229,7 +234,7 @@ mod tests {
     fn what_contradicts_itself_is_refused() {
         let refused = |hosts: &str, shards: &str| layout(hosts, shards).expect_err("refused");
         assert!(refused("{}", "{s1: {primary: 'a:1'}}").contains("no hosts"));
-        assert!(refused(THREE, "3").contains("must name"));
+        assert!(refused(THREE, "3").contains("must list"));
         assert!(refused(THREE, "{s1: {primary: 'a:1'}, s2: {primary: 'a:1'}}").contains("twice"));
         let two = "{a: {address: 10.0.0.1, meta: true}, b: {address: 10.0.0.2, meta: true}}";
         assert!(refused(two, "{s1: {primary: 'a:1'}}").contains("1, 3 or 5"));

@@ -1,4 +1,4 @@
-//! Which nodes the metadata service has: changed while it works.
+//! Online membership changes of the metadata service.
 
 use super::host::{PAUSE, SETTLE_MAX, behind};
 use shardline_admin::exit::{Failure, Reason};
@@ -9,11 +9,11 @@ use std::{
     time::Instant,
 };
 
-/// Makes these the metadata nodes, `HOST:PORT` by number. New ones run already; those that are not named leave, and
-/// are to be stopped afterwards. May be repeated.
+/// Sets the metadata nodes to `wanted` (id to `HOST:PORT`). New nodes must already be running;
+/// unlisted nodes leave and can be stopped afterwards. Idempotent.
 ///
 /// # Errors
-/// A new node cannot be reached, a number or an address was another node's, or there is no majority.
+/// A new node is unreachable, an id or address belonged to another node, or there is no majority.
 pub async fn set(meta: &MetaClient, wanted: &BTreeMap<u64, String>) -> Result<(), Failure> {
     let failed =
         |error: shardline_meta_client::CallError| Failure::new(Reason::Failed, chain(&error));
@@ -31,7 +31,7 @@ pub async fn set(meta: &MetaClient, wanted: &BTreeMap<u64, String>) -> Result<()
     };
     while let Some(reason) = new(&meta.cluster_status().await.map_err(failed)?) {
         if begun.elapsed() > SETTLE_MAX {
-            let message = format!("the metadata nodes stay as they are: {reason}");
+            let message = format!("the voting metadata nodes were not changed: {reason}");
             return Err(Failure::new(Reason::TimedOut, message));
         }
         tokio::time::sleep(PAUSE).await;

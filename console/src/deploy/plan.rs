@@ -1,4 +1,4 @@
-//! What one host is told to be.
+//! The deployment plan of one host.
 
 use serde::{Deserialize, Serialize};
 use shardline_local::{certificates::Authority, settings::ServerTuning};
@@ -8,20 +8,20 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-/// Ports of a host's processes.
+/// Port of a host's metadata node.
 pub const META_PORT: u16 = 4390;
-/// The console and API of a proxy.
+/// Port of a proxy's web console and HTTP API.
 pub const CONSOLE_PORT: u16 = 4380;
-/// Clients of a proxy.
+/// Default port of a proxy for MySQL clients.
 pub const SQL_PORT: u16 = 4306;
-/// The version of `host.json`, and of the orders that carry it to a host.
+/// Format version of `host.json` and of the requests that carry it to a host.
 pub const FORMAT: u32 = 1;
 
 fn first_format() -> u32 {
     1
 }
 
-/// All parts of a cluster on one host. It holds no secrets.
+/// Describes all of a cluster's processes on one host. Contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPlan {
     /// The version of `host.json`; the first release wrote none.
@@ -31,58 +31,58 @@ pub struct HostPlan {
     pub cluster: String,
     /// The host's name in `cluster.yaml`.
     pub host: String,
-    /// Its address in the cluster's network.
+    /// The host's IP address in the cluster's network.
     pub address: IpAddr,
-    /// The version of the program, as its folder is called: `0.1.0-1f2e3d4c`.
+    /// The build to run, named as its directory is: `0.1.0-1f2e3d4c`.
     pub program: String,
-    /// Its number, if it has a metadata node.
+    /// Id of the host's metadata node; `None` if it has none.
     pub meta: Option<u64>,
-    /// All metadata nodes, by number, `HOST:PORT`.
+    /// All metadata nodes: id to `HOST:PORT`.
     pub members: BTreeMap<u64, String>,
-    /// Where its proxy takes clients, if it has one.
+    /// SQL port of the host's proxy; `None` if it has no proxy.
     pub sql_port: Option<u16>,
-    /// Its database servers.
+    /// The host's database servers.
     pub servers: Vec<ServerPart>,
-    /// How they run.
+    /// Settings of the database servers.
     pub tuning: ServerTuning,
 }
 
-/// A database server.
+/// A database server on a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerPart {
-    /// The shard and the port: `s1-3311`.
+    /// Server name, formed from the shard and port: `s1-3311`.
     pub name: String,
-    /// Where it listens.
+    /// Listen address.
     pub listen: SocketAddr,
-    /// Unique in the cluster.
+    /// The `server_id`, unique in the cluster.
     pub server_id: u32,
-    /// Whether it is one of several of a shard.
+    /// Whether the server's shard has replicas.
     pub replicated: bool,
 }
 
-/// What all hosts of a cluster share and nobody else may know.
+/// The secrets shared by all hosts of a cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secrets {
     /// The password of the cluster's account on its database servers.
     pub password: String,
-    /// What signs the hosts' certificates.
+    /// The CA that signs the hosts' certificates.
     pub authority: Authority,
 }
 
-/// What is written to a host's standard input.
+/// The request that `shardline host write` reads from standard input.
 #[derive(Serialize, Deserialize)]
 pub struct Order {
-    /// What it is to be.
+    /// The plan to install.
     pub plan: HostPlan,
-    /// What it needs for it.
+    /// The cluster's secrets.
     pub secrets: Secrets,
 }
 
-/// One process of a host, as systemd calls it. Their order is that in which they are started.
+/// A process on a host, run as a systemd unit. The variants are in startup order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Part {
-    /// The database server of a name.
+    /// The database server with this name.
     Server(String),
     /// The metadata node.
     Meta,
@@ -91,12 +91,12 @@ pub enum Part {
 }
 
 impl Part {
-    /// Whether rows are in it: then it is neither stopped nor restarted without a person.
+    /// Returns whether the process stores rows. Only an operator may stop or restart one that does.
     pub fn has_rows(&self) -> bool {
         matches!(self, Part::Server(_))
     }
 
-    /// The unit's name.
+    /// Returns the name of the systemd unit.
     pub fn unit(&self) -> String {
         match self {
             Part::Server(name) => format!("shardline-server@{name}.service"),
@@ -117,7 +117,7 @@ impl fmt::Display for Part {
 }
 
 impl HostPlan {
-    /// Its processes.
+    /// Returns the host's processes in startup order.
     pub fn parts(&self) -> Vec<Part> {
         let servers = self.servers.iter().map(|server| Part::Server(server.name.clone()));
         let meta = self.meta.map(|_| Part::Meta);
@@ -125,7 +125,7 @@ impl HostPlan {
         servers.chain(meta).chain(proxy).collect()
     }
 
-    /// The ports that its processes listen on.
+    /// Returns the ports that the host's processes listen on.
     pub fn ports(&self) -> Vec<u16> {
         let mut ports: Vec<u16> = self.servers.iter().map(|server| server.listen.port()).collect();
         ports.extend(self.meta.map(|_| META_PORT));

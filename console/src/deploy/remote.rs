@@ -1,4 +1,4 @@
-//! A host as the operator reaches it: through `ssh`, whose own configuration, keys and agents hold.
+//! Runs commands on a host through `ssh`, using the operator's SSH configuration, keys and agent.
 
 use super::{files, layout::HostLayout};
 use serde::{Serialize, de::DeserializeOwned};
@@ -10,38 +10,38 @@ use std::{
 };
 use tokio::{io::AsyncWriteExt, process::Command};
 
-/// How long a host may take to let one in, in seconds.
+/// SSH connection timeout in seconds.
 const CONNECT_MAX_S: u32 = 10;
-/// The words in front of what the program says when it fails.
+/// Prefix of the error line that `shardline` prints on failure.
 const ERROR: &str = "error: ";
 
-/// A host and the way there.
+/// A host that is reached over SSH.
 #[derive(Clone, Debug)]
 pub struct Remote {
-    /// Its name in `cluster.yaml`.
+    /// The host's name in `cluster.yaml`.
     pub name: String,
     destination: String,
     configuration: Option<PathBuf>,
 }
 
-/// The program that hosts are to run.
+/// The Shardline binary to install on the hosts.
 #[derive(Clone, Debug)]
 pub struct Program {
-    /// What its folder is called: `0.1.0-1f2e3d4c`.
+    /// Build id, also the name of its directory: `0.1.0-1f2e3d4c`.
     pub version: String,
     bytes: Arc<Vec<u8>>,
 }
 
 impl Program {
-    /// Reads a program. Its version is what it says of itself, and what is in it.
+    /// Reads a binary. Its build id is the version that it prints plus a hash of its contents.
     ///
     /// # Errors
-    /// It cannot be read, or does not run here.
+    /// The binary is unreadable or does not run on this machine.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let wrong = |why: String| {
             Failure::new(
                 Reason::Usage,
-                format!("{} is no shardline program: {why}", path.display()),
+                format!("{} is not a usable Shardline binary: {why}", path.display()),
             )
         };
         let bytes = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
@@ -49,20 +49,21 @@ impl Program {
         let said = said.map_err(|error| wrong(error.to_string()))?;
         let text = String::from_utf8_lossy(&said.stdout);
         let number = text.trim().strip_prefix("shardline ").filter(|number| is_plain(number));
-        let number = number.ok_or_else(|| wrong(format!("it says {:?}", text.trim())))?;
+        let number =
+            number.ok_or_else(|| wrong(format!("unexpected version output {:?}", text.trim())))?;
         let content = xxhash_rust::xxh3::xxh3_64(&bytes);
         Ok(Self { version: format!("{number}-{content:016x}"), bytes: Arc::new(bytes) })
     }
 }
 
-/// Whether a shell takes a word as it is.
+/// Returns whether a word is safe in a shell command without quoting.
 fn is_plain(word: &str) -> bool {
     let plain = |one: char| one.is_ascii_alphanumeric() || ".-+_".contains(one);
     !word.is_empty() && word.len() < 64 && word.chars().all(plain)
 }
 
 impl Remote {
-    /// The way to a host of a layout, with a configuration of `ssh` other than the usual.
+    /// Creates a handle for a host. `configuration` is an alternative SSH configuration file.
     pub fn new(host: &HostLayout, configuration: Option<&Path>) -> Self {
         Self {
             name: host.plan.host.clone(),
@@ -71,10 +72,10 @@ impl Remote {
         }
     }
 
-    /// Brings a program there, unless it is there; nothing runs it yet.
+    /// Copies a binary to the host unless it is already there, without activating it.
     ///
     /// # Errors
-    /// The host cannot be reached, is of another kind, or has no room.
+    /// The host is unreachable, has another CPU architecture, or is out of disk space.
     pub async fn stage(&self, program: &Program) -> Result<(), Failure> {
         let folder = format!("{}/versions/{}", files::PROGRAMS, program.version);
         let path = format!("{folder}/shardline");
@@ -83,7 +84,8 @@ impl Remote {
         let (machine, there) = said.split_once('\n').unwrap_or((&said, ""));
         if machine.trim() != std::env::consts::ARCH {
             let ours = std::env::consts::ARCH;
-            let message = format!("{}: a program for {ours} does not run on {machine}", self.name);
+            let message =
+                format!("{}: the binary is built for {ours}, but the host is {machine}", self.name);
             return Err(Failure::new(Reason::Precondition, message));
         }
         if !there.is_empty() {
@@ -95,10 +97,10 @@ impl Remote {
         self.run(&root(&take), &program.bytes).await.map(|_| ())
     }
 
-    /// Asks a version of the program there for something: `words` follow `shardline`.
+    /// Runs `shardline WORDS` on the host with the given build, exchanging JSON.
     ///
     /// # Errors
-    /// What the program says, with the host's name.
+    /// The command's error, prefixed with the host's name.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         version: &str,
@@ -109,15 +111,16 @@ impl Remote {
         let program = format!("{}/versions/{version}/shardline", files::PROGRAMS);
         let said = self.run(&root(&format!("{program} {words}")), &input).await?;
         serde_json::from_str(&said).map_err(|error| {
-            let message = format!("{}: shardline {words}: the answer: {error}", self.name);
+            let message =
+                format!("{}: invalid response from shardline {words}: {error}", self.name);
             Failure::new(Reason::Failed, message)
         })
     }
 
-    /// Asks the cluster's API by way of the host, which has a token for it.
+    /// Sends a POST request to the cluster's API from the host, using the host's token.
     ///
     /// # Errors
-    /// What the API says, with the host's name.
+    /// The API's error, prefixed with the host's name.
     pub async fn call<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -127,11 +130,14 @@ impl Remote {
         let said =
             self.run(&root(&format!("/usr/local/bin/shardline api POST {path}")), &input).await?;
         serde_json::from_str(&said).map_err(|error| {
-            Failure::new(Reason::Failed, format!("{}: {path}: the answer: {error}", self.name))
+            Failure::new(
+                Reason::Failed,
+                format!("{}: invalid response from {path}: {error}", self.name),
+            )
         })
     }
 
-    /// Runs a command of a shell there; what it prints.
+    /// Runs a shell command on the host and returns its standard output.
     async fn run(&self, command: &str, input: &[u8]) -> Result<String, Failure> {
         let failed = |reason, why: &str| Failure::new(reason, format!("{}: {why}", self.name));
         let mut ssh = Command::new("ssh");
@@ -143,12 +149,12 @@ impl Remote {
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = ssh.spawn().map_err(|error| {
             failed(Reason::Unavailable, &format!("cannot run ssh: {error}"))
-                .hint("apt-get install openssh-client")
+                .hint("install it: apt-get install openssh-client")
         })?;
         let stdin = child.stdin.take();
         let write = async {
             if let Some(mut stdin) = stdin {
-                // A command that does not read it all says itself why.
+                // Ignore write errors: a command that stops reading reports its own error.
                 let _ = stdin.write_all(input).await;
             }
         };
@@ -160,18 +166,19 @@ impl Remote {
         Err(self.failure(output.status.code(), &String::from_utf8_lossy(&output.stderr)))
     }
 
-    /// A failure from what a command wrote to its standard error.
+    /// Builds a failure from a command's exit code and standard error.
     fn failure(&self, code: Option<i32>, said: &str) -> Failure {
-        // Of ssh itself.
+        // `ssh` exits with 255 for its own errors.
         if code == Some(255) {
             let message = format!("{}: ssh {}: {}", self.name, self.destination, said.trim());
             return Failure::new(Reason::Unavailable, message)
-                .hint("ssh must get there without a question: ssh-copy-id, or an agent");
+                .hint("SSH must log in without a prompt: use ssh-copy-id or an SSH agent");
         }
-        // The last line that begins so: what it quotes may have the same words.
+        // Match the last line that starts with the prefix; quoted text may contain it too.
         let begins = said.rfind(&format!("\n{ERROR}")).map(|at| at + 1);
         let Some(at) = begins.or_else(|| said.starts_with(ERROR).then_some(0)) else {
-            let last = said.trim().lines().last().unwrap_or("a command failed and said nothing");
+            let last =
+                said.trim().lines().last().unwrap_or("a command failed with no error output");
             return Failure::new(Reason::Failed, format!("{}: {last}", self.name));
         };
         let (message, hint) = match said[at + ERROR.len()..].split_once("\n  hint: ") {
@@ -183,7 +190,7 @@ impl Remote {
     }
 }
 
-/// The same command for root, as whoever logs in. It holds no quotes.
+/// Wraps a command to run as root, through `sudo` if needed. It must not contain quotes.
 fn root(command: &str) -> String {
     format!("if [ $(id -u) = 0 ]; then sh -c '{command}'; else sudo -n sh -c '{command}'; fi")
 }

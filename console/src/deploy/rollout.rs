@@ -1,4 +1,4 @@
-//! The operator's side: all hosts of a cluster, step by step. Each step may be done again.
+//! The operator's side of a deployment: updates all hosts step by step. Every step is idempotent.
 
 use super::{
     facts::{self, Facts},
@@ -14,7 +14,7 @@ use shardline_local::{Account, certificates::Authority};
 use shardline_model::change::Change;
 use std::{collections::BTreeSet, path::Path};
 
-/// The hosts of a cluster, each with the program in place.
+/// The hosts of a cluster, each with the binary already copied to it.
 pub struct Rollout {
     hosts: Vec<Host>,
 }
@@ -25,20 +25,20 @@ struct Host {
     facts: Facts,
 }
 
-/// What a host is told when processes are to run.
+/// The request that `shardline host start` reads from standard input.
 #[derive(serde::Serialize, serde::Deserialize)]
 pub struct StartOrder {
-    /// Which.
+    /// The processes to start.
     pub parts: BTreeSet<Part>,
-    /// Whether those that run are started again.
+    /// Whether to restart processes that are already running.
     pub again: bool,
 }
 
 impl Rollout {
-    /// Brings a program to all hosts and hears what they are like. Nothing of the cluster changes.
+    /// Copies the binary to all hosts and gathers their facts, without changing the cluster.
     ///
     /// # Errors
-    /// Some hosts cannot be reached; all of them are told.
+    /// Some hosts are unreachable. The error lists all of them.
     pub async fn begin(
         layout: Vec<HostLayout>,
         program: &Program,
@@ -64,7 +64,7 @@ impl Rollout {
         let mut layouts: Vec<HostLayout> = good.iter().map(|(layout, ..)| layout.clone()).collect();
         let installed =
             good.iter().filter_map(|(_, _, facts): &(_, _, Facts)| facts.installed.as_ref());
-        // A deployment that ended in the middle has told some hosts already.
+        // After an interrupted deployment, some hosts already have a newer membership.
         let known = installed.map(|plan| &plan.members).max_by_key(|members| members.keys().max());
         layout::choose_metadata_nodes(&mut layouts, &known.cloned().unwrap_or_default())
             .map_err(|why| Failure::new(Reason::Usage, why))?;
@@ -74,12 +74,12 @@ impl Rollout {
         Ok(Self { hosts: hosts.collect() })
     }
 
-    /// Whether no host has anything of the cluster yet.
+    /// Returns whether no host has been deployed yet.
     pub fn is_new(&self) -> bool {
         self.hosts.iter().all(|host| host.facts.installed.is_none())
     }
 
-    /// What the hosts are, in a line each.
+    /// Returns a one-line description of each host.
     pub fn described(&self) -> Vec<String> {
         let line = |host: &Host| {
             let parts: Vec<String> = host.plan.parts().iter().map(Part::to_string).collect();
@@ -88,7 +88,7 @@ impl Rollout {
                 _ => String::new(),
             };
             let known = match &host.facts.installed {
-                Some(installed) => format!("has {}", installed.program),
+                Some(installed) => format!("installed: {}", installed.program),
                 None => "new".to_owned(),
             };
             format!(
@@ -101,10 +101,10 @@ impl Rollout {
         self.hosts.iter().map(line).collect()
     }
 
-    /// Whether the cluster can be there.
+    /// Checks that the cluster can be deployed to the hosts.
     ///
     /// # Errors
-    /// All that speaks against it, on all hosts.
+    /// Lists every problem found, on all hosts.
     pub fn check(&self) -> Result<(), Failure> {
         let now = shardline_base::unix_s();
         let found: Vec<String> = self
@@ -121,18 +121,19 @@ impl Rollout {
         }
     }
 
-    /// Makes all hosts what they are to be, and starts what does not run. `changes` are the first catalog of a
-    /// new cluster. Returns what is to be told of it.
+    /// Installs each host's plan and starts the processes that are not running. `changes` bootstrap
+    /// a new cluster's catalog. Returns notes for the operator.
     ///
     /// # Errors
-    /// Another version runs there, or a step fails on a host. All may be done again.
+    /// A host runs another build, or a step fails on a host. It is safe to run again.
     pub async fn deploy(&self, changes: &[Change]) -> Result<Vec<String>, Failure> {
         let other = |host: &&Host| host.runs().is_some_and(|version| version != host.plan.program);
         if let Some(host) = self.hosts.iter().find(other) {
             let (name, runs) = (&host.plan.host, host.runs().unwrap_or_default());
-            let message = format!("{name} runs version {runs}, this is {}", host.plan.program);
+            let message =
+                format!("{name} runs build {runs}, but this deployment uses {}", host.plan.program);
             return Err(Failure::new(Reason::Precondition, message).hint(
-                "first shardline cluster upgrade; or deploy by the program that runs there",
+                "run shardline cluster upgrade first, or deploy with the build that the host runs",
             ));
         }
         let secrets = self.secrets().await?;
@@ -143,7 +144,7 @@ impl Rollout {
 
         let base = |part: &Part| *part != Part::Proxy;
         try_join_all(all().map(|(host, written)| host.start(&written.stopped, base))).await?;
-        println!("✓ database servers and metadata nodes run");
+        println!("✓ database servers and metadata nodes are running");
         let first = self.metadata_host()?;
         if !self.is_new() {
             first.ask::<()>("host members", &()).await?;
@@ -151,7 +152,7 @@ impl Rollout {
         first.ask::<()>("host sow", &changes).await?;
         let proxy = |part: &Part| *part == Part::Proxy;
         try_join_all(all().map(|(host, written)| host.start(&written.stopped, proxy))).await?;
-        println!("✓ proxies run");
+        println!("✓ proxies are running");
 
         let mut told = Vec::new();
         for (host, written) in all() {
@@ -162,11 +163,11 @@ impl Rollout {
         Ok(told)
     }
 
-    /// Makes all hosts run the program that was brought, one after the other, each when the one before it serves
-    /// again. When one does not, all go back to what they ran.
+    /// Upgrades the hosts to the copied binary one at a time, waiting for each to serve again. If
+    /// one fails, all are rolled back.
     ///
     /// # Errors
-    /// A host was never deployed, the cluster is not whole, or the new version does not serve.
+    /// A host was never deployed, the cluster is unhealthy, or the new build fails to serve.
     pub async fn upgrade(&self) -> Result<(), Failure> {
         let plans = self.hosts.iter().map(|host| {
             let installed = host.facts.installed.as_ref()?;
@@ -175,16 +176,16 @@ impl Rollout {
         self.replace(plans.collect::<Option<_>>().ok_or_else(never_deployed)?).await
     }
 
-    /// Makes all hosts run what they ran before the last upgrade.
+    /// Returns all hosts to the build that they ran before the last upgrade.
     ///
     /// # Errors
-    /// As for an upgrade; or there was none.
+    /// The errors of an upgrade, or a host has no previous build.
     pub async fn roll_back(&self) -> Result<(), Failure> {
         let mut plans = Vec::new();
         for host in &self.hosts {
             let installed = host.facts.installed.clone().ok_or_else(never_deployed)?;
             let program = host.facts.previous.clone().ok_or_else(|| {
-                let message = format!("{} has no version before this one", host.plan.host);
+                let message = format!("{} has no previous build to roll back to", host.plan.host);
                 Failure::new(Reason::Precondition, message)
             })?;
             plans.push((host, HostPlan { program, ..installed }));
@@ -203,19 +204,19 @@ impl Rollout {
         for (done, (host, plan)) in plans.iter().enumerate() {
             let runs = host.runs().unwrap_or_default();
             if runs == plan.program {
-                println!("  {} runs {} already", plan.host, plan.program);
+                println!("  {} already runs {}", plan.host, plan.program);
                 continue;
             }
             if let Err(failure) = host.turn_into(plan, &secrets).await {
                 println!("✗ {}: {}", plan.host, failure.message);
                 return Err(self.step_back(&plans[..=done], &secrets, failure).await);
             }
-            println!("✓ {} runs {} (before: {runs})", plan.host, plan.program);
+            println!("✓ {} now runs {} (was {runs})", plan.host, plan.program);
         }
         Ok(())
     }
 
-    /// Brings hosts back to what they ran, the last one first; the failure to end with.
+    /// Reverts hosts to their earlier build in reverse order. Returns the failure to report.
     async fn step_back(
         &self,
         begun: &[(&Host, HostPlan)],
@@ -226,19 +227,18 @@ impl Rollout {
         for (host, _) in begun.iter().rev() {
             let Some(before) = &host.facts.installed else { continue };
             match host.turn_into(before, secrets).await {
-                Ok(()) => println!("✓ {} runs {} again", before.host, before.program),
+                Ok(()) => println!("✓ {} reverted to {}", before.host, before.program),
                 Err(failure) => left.push(failure.message),
             }
         }
         let end = match left.is_empty() {
-            true => "all hosts run what they ran before".to_owned(),
-            false => format!("and these did not get back: {}", left.join("; ")),
+            true => "all hosts were reverted to their earlier build".to_owned(),
+            false => format!("reverting also failed on some hosts: {}", left.join("; ")),
         };
         Failure { message: format!("{}; {end}", failure.message), ..failure }
     }
 
-    /// The secrets of the cluster, from a host that has them; new ones for a new cluster. They are kept nowhere
-    /// else.
+    /// Fetches the secrets from a deployed host, or generates them. Only the hosts store them.
     async fn secrets(&self) -> Result<Secrets, Failure> {
         match self.hosts.iter().find(|host| host.facts.installed.is_some()) {
             Some(host) => host.ask("host secrets", &()).await,
@@ -258,12 +258,12 @@ impl Rollout {
         host.ok_or_else(|| Failure::new(Reason::Usage, "no host has a metadata node"))
     }
 
-    /// A host through which the API can be asked.
+    /// Returns a host with a proxy, through which the API can be called.
     pub fn api(&self) -> Option<&Remote> {
         self.hosts.iter().find(|host| host.plan.sql_port.is_some()).map(|host| &host.remote)
     }
 
-    /// Where clients connect.
+    /// Returns the SQL addresses of all proxies.
     pub fn proxies(&self) -> Vec<std::net::SocketAddr> {
         let proxies =
             self.hosts.iter().filter_map(|host| Some((host.plan.address, host.plan.sql_port?)));
@@ -272,12 +272,10 @@ impl Rollout {
 }
 
 impl Host {
-    /// The version that it runs.
     fn runs(&self) -> Option<&str> {
         self.facts.installed.as_ref().map(|installed| installed.program.as_str())
     }
 
-    /// Asks the program that was brought.
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
         words: &str,
@@ -286,7 +284,7 @@ impl Host {
         self.remote.ask(&self.plan.program, words, input).await
     }
 
-    /// By the version that the plan is for: it knows what its own files look like.
+    /// Writes the host's files with the plan's own build, which knows their format.
     async fn write(&self, plan: &HostPlan, secrets: &Secrets) -> Result<Written, Failure> {
         let order = Order { plan: plan.clone(), secrets: secrets.clone() };
         self.remote.ask(&plan.program, "host write", &order).await
@@ -304,8 +302,8 @@ impl Host {
         }
     }
 
-    /// Starts metadata node and proxy again where they are stale; other hosts may do the same afterwards. It is
-    /// the version that runs from now on that does it: another may not even start.
+    /// Restarts a stale metadata node and proxy, and returns once the next host may do the same.
+    /// Uses the target build, because the other one may not even start.
     async fn renew(&self, version: &str, stale: &BTreeSet<Part>) -> Result<(), Failure> {
         for part in [Part::Meta, Part::Proxy].into_iter().filter(|part| stale.contains(part)) {
             let order = StartOrder { parts: BTreeSet::from([part.clone()]), again: true };
@@ -317,7 +315,7 @@ impl Host {
         Ok(())
     }
 
-    /// Ends metadata node and proxy where they are not wanted any more.
+    /// Stops a metadata node or proxy that is no longer in the plan.
     async fn end(&self, surplus: &BTreeSet<Part>) -> Result<(), Failure> {
         let ends = surplus.iter().filter(|part| !part.has_rows());
         let ends: BTreeSet<Part> = ends.cloned().collect();
@@ -327,24 +325,27 @@ impl Host {
         }
     }
 
-    /// What is not done to database servers without a person.
+    /// Returns the manual steps for database servers, which are never stopped automatically.
     fn left_to_people(&self, written: &Written) -> Vec<String> {
         let host = &self.plan.host;
         let surplus = written.surplus.iter().filter(|part| part.has_rows()).map(|part| {
             let unit = part.unit();
-            format!("the {part} on {host} is not in the file and goes on: systemctl disable --now {unit}")
+            format!(
+                "the {part} on {host} is not in the file but is still running; to stop it: \
+                 systemctl disable --now {unit}"
+            )
         });
         let stale = written.stale.iter().filter(|part| part.has_rows()).map(|part| {
             let unit = part.unit();
             format!(
-                "the {part} on {host} has new settings from its next start: shardline shard switchover, then \
-                 systemctl restart {unit}"
+                "the {part} on {host} needs a restart to use its new settings: shardline shard \
+                 switchover, then systemctl restart {unit}"
             )
         });
         surplus.chain(stale).collect()
     }
 
-    /// Becomes what a plan says, and serves again.
+    /// Installs a plan on the host and waits until it serves again.
     async fn turn_into(&self, plan: &HostPlan, secrets: &Secrets) -> Result<(), Failure> {
         let written = self.write(plan, secrets).await?;
         let parts = written.stale.union(&written.stopped).cloned().collect();
@@ -353,11 +354,11 @@ impl Host {
 }
 
 fn never_deployed() -> Failure {
-    Failure::new(Reason::Precondition, "not all hosts of the file have the cluster")
+    Failure::new(Reason::Precondition, "some hosts in the file have not been deployed yet")
         .hint("shardline cluster deploy -f cluster.yaml")
 }
 
-/// Several failures as one.
+/// Combines several failures into one; `None` if there are none.
 fn all_of(failures: Vec<Failure>) -> Option<Failure> {
     let message = failures.iter().map(|one| one.message.as_str()).collect::<Vec<_>>().join("\n  ");
     let first = failures.into_iter().next()?;

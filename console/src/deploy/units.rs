@@ -1,4 +1,4 @@
-//! What systemd is told of a host's processes, and the variables that they start with.
+//! The systemd units of a host's processes, and their environment variables.
 
 use super::{
     files,
@@ -6,8 +6,8 @@ use super::{
 };
 use std::net::SocketAddr;
 
-/// A database server by its name. It is not restarted when the program is another one: what runs then is the
-/// server itself.
+/// Unit template for a database server. A Shardline upgrade does not restart it, because the
+/// running process is the server binary itself.
 const SERVER: &str = "\
 [Unit]
 Description=Shardline: database server %i
@@ -34,7 +34,7 @@ PrivateTmp=yes
 WantedBy=multi-user.target
 ";
 
-/// The other two, which differ in a few words.
+/// Unit template for the metadata node and the proxy; `VERB` and `WHAT` are placeholders.
 const PROCESS: &str = "\
 [Unit]
 Description=Shardline: WHAT
@@ -63,8 +63,8 @@ PrivateTmp=yes
 WantedBy=multi-user.target
 ";
 
-/// The text of a part's unit, and its file's name. Not every build of MySQL tells systemd that it is ready, as
-/// MariaDB does.
+/// Returns a unit's file name and text. Unlike MariaDB, not every MySQL build notifies systemd when
+/// it is ready.
 pub fn unit(part: &Part, mariadb: bool) -> (&'static str, String) {
     let process = |verb: &str, what: &str| PROCESS.replace("VERB", verb).replace("WHAT", what);
     match part {
@@ -77,7 +77,7 @@ pub fn unit(part: &Part, mariadb: bool) -> (&'static str, String) {
     }
 }
 
-/// The variables of the metadata node.
+/// Returns the metadata node's environment.
 pub fn meta(plan: &HostPlan, number: u64) -> Vec<(&'static str, String)> {
     let peers = plan.members.iter().map(|(number, address)| format!("{number}={address}"));
     let mut variables = vec![
@@ -90,7 +90,7 @@ pub fn meta(plan: &HostPlan, number: u64) -> Vec<(&'static str, String)> {
     variables
 }
 
-/// The variables of the proxy, which greets as the host's database servers would.
+/// Returns the proxy's environment. `greeting` is the server version to report to clients.
 pub fn proxy(plan: &HostPlan, port: u16, greeting: Option<String>) -> Vec<(&'static str, String)> {
     let mut variables = vec![
         ("SHARDLINE_META", members(plan)),
@@ -111,7 +111,7 @@ pub fn proxy(plan: &HostPlan, port: u16, greeting: Option<String>) -> Vec<(&'sta
     variables
 }
 
-/// The variables of commands that somebody runs on the host.
+/// Returns the environment for commands that an operator runs on the host.
 pub fn client(plan: &HostPlan) -> Vec<(&'static str, String)> {
     let mut variables = vec![("SHARDLINE_META", members(plan))];
     if let Some(port) = plan.sql_port {

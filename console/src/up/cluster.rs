@@ -1,5 +1,5 @@
-//! Everything in one process: servers, metadata nodes, proxy and HTTP port, started in
-//! this order and stopped in the reverse one.
+//! Runs a whole cluster from one process. The database servers, metadata nodes, proxy and HTTP port
+//! start in this order and stop in reverse, except that the HTTP port stops last.
 
 use super::{
     nodes::{self, Parts},
@@ -35,34 +35,34 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients of the demo's load.
+/// Number of clients in the demo workload.
 const LOAD_CLIENTS: u64 = 4;
-/// How long it may take to decide what was under way at a moment that is brought back.
+/// Timeout for resolving transactions that were in doubt at the recovery point.
 const SETTLED_MAX: Duration = Duration::from_secs(300);
 /// How long the metadata nodes may take to stop.
 const META_STOP: Duration = Duration::from_secs(8);
 
-/// A cluster that is to run.
+/// Everything needed to run a local cluster.
 pub struct Cluster {
-    /// Its folder, locked by this process.
+    /// The cluster's directory, locked by this process.
     pub folder: Folder,
-    /// What the user asked for.
+    /// Options from the command line.
     pub wishes: plan::Wishes,
-    /// Its `cluster.yaml`.
+    /// The parsed `cluster.yaml`, if one was given.
     pub file: Option<ClusterFile>,
-    /// The server programs.
+    /// The database server binaries.
     pub programs: Programs,
     /// Logs and metrics.
     pub telemetry: Telemetry,
-    /// Whether the demo is to be loaded.
+    /// Whether to load the demo database.
     pub demo: bool,
-    /// Whether the demo is to be under load.
+    /// Whether to run the demo workload.
     pub load: bool,
-    /// The moment of another cluster that this one begins with.
+    /// The archive recovery point to restore from, if any.
     pub past: Option<Past>,
 }
 
-/// What has been started, in order.
+/// The components started so far, in startup order.
 #[derive(Default)]
 struct Running {
     servers: Option<Arc<LocalShards>>,
@@ -75,8 +75,8 @@ struct Running {
 }
 
 impl Cluster {
-    /// Runs the cluster until a signal or a failure. `data` is the runtime of the proxy;
-    /// this is to be called on another one, so that load does not hold up heartbeats.
+    /// Runs the cluster until a signal or a failure. `data` is the proxy's runtime. Call this on a
+    /// different runtime, so that query load cannot delay heartbeats.
     pub async fn run(self, data: tokio::runtime::Handle) -> Result<(), Failure> {
         let stop = Shutdown::new();
         let signal = {
@@ -161,7 +161,7 @@ impl Cluster {
         }
         operations.set_local(local);
         if self.past.is_some() {
-            // What was under way at that moment is seen as half of it until it is decided.
+            // Transactions in doubt at the recovery point are partly visible until resolved.
             settled(&operations.recovery.own_login()?, SETTLED_MAX).await?;
         }
         let admin = running.admin.insert(Parts::new("admin"));
@@ -190,7 +190,7 @@ impl Cluster {
             self.programs.server.display(),
             run.shards.join(" "),
             match (&self.past, resumed) {
-                (Some(past), _) => format!("as it was at {}", moment(past.at_ms() / 1_000)),
+                (Some(past), _) => format!("restored to {}", moment(past.at_ms() / 1_000)),
                 (None, true) => "resumed".to_owned(),
                 (None, false) => "new cluster".to_owned(),
             },
@@ -226,11 +226,14 @@ impl Cluster {
             };
             nodes::start_meta(parts, config).await?;
         }
-        // The client outlives the proxy, which gives its lease back through it.
+        // The client must outlive the proxy, which uses it to release its lease.
         let mut config = ClientConfig::new(members.into_values());
         config.lease_file = Some(self.folder.path("proxy.lease"));
         let client = MetaClient::connect(config, &Shutdown::new()).await.map_err(|error| {
-            Failure::new(Reason::Failed, format!("the metadata service: {}", chain(&error)))
+            Failure::new(
+                Reason::Failed,
+                format!("cannot connect to the metadata service: {}", chain(&error)),
+            )
         })?;
         running.client = Some(client.clone());
         Ok(client)
@@ -256,7 +259,7 @@ impl Cluster {
         nodes::start_proxy(parts, config, meta, data).await
     }
 
-    /// Loads the demo when it is wanted and not there. Says what to add to the summary.
+    /// Loads the demo if it is requested and not yet loaded. Returns text for the startup summary.
     async fn start_demo(
         &self,
         running: &mut Running,
@@ -267,7 +270,7 @@ impl Cluster {
         }
         let options = client_options(state.sql_port, None);
         let failed = |error: demo::DemoError| {
-            Failure::new(Reason::Failed, format!("loading the demo: {}", chain(&error)))
+            Failure::new(Reason::Failed, format!("cannot load the demo: {}", chain(&error)))
         };
         if !state.progress.demo_loaded {
             if !state.progress.demo_begun {
@@ -294,10 +297,10 @@ impl Cluster {
 }
 
 impl Running {
-    /// Waits until a part that must run has ended.
+    /// Waits until an essential component exits.
     async fn failed(&self) -> Failure {
         let (Some(meta), Some(proxy), Some(admin)) = (&self.meta, &self.proxy, &self.admin) else {
-            return Failure::new(Reason::Failed, "not everything was started");
+            return Failure::new(Reason::Failed, "some components were not started");
         };
         tokio::select! {
             failure = meta.failed() => failure,
@@ -306,7 +309,7 @@ impl Running {
         }
     }
 
-    /// Stops everything in order: no new work, open work to its end, then the rest.
+    /// Shuts down gracefully: rejects new work, drains the proxy, then stops the rest.
     async fn stop(self) {
         self.readiness.set(false);
         if let Some(load) = self.load {
@@ -330,14 +333,14 @@ impl Running {
     }
 }
 
-/// Gives the servers of replica groups their parts, before a proxy needs them.
+/// Assigns primary and replica roles in each replica group before the proxy needs them.
 async fn set_up_groups(meta: &Arc<MetaClient>, account: &Account) -> Result<(), Failure> {
     let set_up = Supervisor::new(meta.clone(), login(account)).set_up().await;
     set_up.map_err(|reason| Failure::new(Reason::Failed, reason))
 }
 
-/// Refuses a new cluster on a server that is known not to work. A server that does not answer yet
-/// is reported by the statements that need it.
+/// Rejects a new cluster on a server that is known to be unsupported. A server that is not yet
+/// reachable is skipped; the statements that need it report the error.
 async fn refuse_unsupported(seed: &seed::Seed, account: &Account) -> Result<(), Failure> {
     for shard in &seed.shards {
         if let Ok(mut server) = Server::connect(&shard.name, &shard.primary, &login(account)).await
@@ -380,13 +383,16 @@ fn client_options(port: u16, database: Option<&str>) -> Opts {
         .into()
 }
 
-/// Creates the databases that a file names, as any client would.
+/// Creates the databases declared in the file through the proxy, as a client would.
 async fn create_databases(state: &FolderState, names: &[String]) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
     let failed = |error: mysql_async::Error| {
-        Failure::new(Reason::Failed, format!("creating databases: {}", chain(&error)))
+        Failure::new(
+            Reason::Failed,
+            format!("cannot create the databases in cluster.yaml: {}", chain(&error)),
+        )
     };
     let options = client_options(state.sql_port, None);
     let mut connection = mysql_async::Conn::new(options).await.map_err(failed)?;

@@ -1,5 +1,5 @@
-//! `--detach`: the same command again in the background, and a foreground that waits
-//! until it is ready or has failed.
+//! Implements `--detach`: reruns the command in the background, and waits in the foreground until
+//! it is ready or has failed.
 
 use super::summary;
 use shardline_admin::exit::{Failure, Reason};
@@ -12,11 +12,11 @@ use std::{
 };
 
 const POLL: Duration = Duration::from_millis(50);
-/// Set for the process in the background.
+/// Environment variable set on the background process.
 const IN_BACKGROUND: &str = "SHARDLINE_IN_BACKGROUND";
 
-/// Starts this command again without `--detach` and waits until it is ready. The error
-/// of a failed start is the background process's own, which it has printed.
+/// Reruns this command without `--detach` and waits up to `patience` for it to be ready. If it
+/// fails to start, returns the error that it printed.
 pub fn run(
     folder: &Folder,
     arguments: impl Iterator<Item = OsString>,
@@ -47,17 +47,20 @@ pub fn run(
         if Instant::now() >= deadline {
             return Err(Failure::new(
                 Reason::TimedOut,
-                format!("not ready in {} s; it goes on in the background", patience.as_secs()),
+                format!(
+                    "the cluster is not ready after {} s; it is still starting in the background",
+                    patience.as_secs()
+                ),
             )
-            .hint(format!("look at {}", log.display())));
+            .hint(format!("see {}", log.display())));
         }
         std::thread::sleep(POLL);
     }
 }
 
-/// Leaves the terminal's session, so that closing the terminal does not end the cluster.
+/// Leaves the terminal's session, so that closing the terminal does not stop the cluster.
 pub fn leave_terminal() {
-    // Fails only for a process that leads a group of its own already: nothing to leave.
+    // This fails only for a process group leader, which has no need to detach.
     rustix::process::setsid().ok();
 }
 
@@ -86,7 +89,7 @@ fn ready(folder: &Folder, pid: u32) -> Result<Option<RunState>, Failure> {
     Ok(folder.run_state()?.filter(|run| run.pid == pid && run.ready))
 }
 
-/// The background process's failure, as if it had been ours.
+/// Reconstructs the background process's failure from its exit code and standard error.
 fn failure_of(code: Option<i32>, printed: &str) -> Failure {
     let reasons = [Reason::Usage, Reason::Unavailable, Reason::Precondition, Reason::TimedOut];
     let reason = reasons
@@ -97,7 +100,7 @@ fn failure_of(code: Option<i32>, printed: &str) -> Failure {
     match text.split_once("\n  hint: ") {
         Some((message, hint)) => Failure::new(reason, message).hint(hint),
         None if text.is_empty() => {
-            Failure::new(reason, "the process in the background ended without a word")
+            Failure::new(reason, "the background process exited with no error output")
         }
         None => Failure::new(reason, text),
     }

@@ -1,5 +1,5 @@
-//! One metadata node or one proxy with its HTTP port: the parts that `up` puts into one
-//! process and that `shardline meta` and `shardline proxy` run alone.
+//! Starts a metadata node, a proxy or an HTTP port. `shardline up` combines these components in one
+//! process; `shardline meta` and `shardline proxy` run them separately.
 
 use parking_lot::Mutex;
 use shardline_admin::{
@@ -29,30 +29,30 @@ use std::{
     time::Duration,
 };
 
-/// How long the HTTP port may take to finish its answers.
+/// How long the HTTP port may take to finish its responses at shutdown.
 const ADMIN_STOP: Duration = Duration::from_secs(2);
 
-/// Longer than a proxy takes to drain.
+/// Shutdown timeout for a proxy; longer than its drain time.
 pub const PROXY_STOP: Duration = Duration::from_secs(12);
 
-/// A group of parts that must all run. The first that fails is remembered.
+/// A group of essential tasks. Records the first failure.
 pub struct Parts {
     tasks: Tasks,
     failure: Arc<Mutex<Option<Failure>>>,
 }
 
 impl Parts {
-    /// An empty group.
+    /// Creates an empty group.
     pub fn new(name: &'static str) -> Self {
         Self { tasks: Tasks::new(name, &Shutdown::new()), failure: Arc::default() }
     }
 
-    /// The node that stops the group.
+    /// Returns the handle that shuts the group down.
     pub fn shutdown(&self) -> &Shutdown {
         self.tasks.shutdown()
     }
 
-    /// Runs a part on the current runtime.
+    /// Spawns an essential task on the current runtime.
     pub fn run<E>(
         &self,
         name: impl Into<std::borrow::Cow<'static, str>>,
@@ -81,14 +81,15 @@ impl Parts {
         self.tasks.spawn_restarting(name, start);
     }
 
-    /// Waits until a part has ended unasked, and tells why.
+    /// Waits until a task exits unexpectedly and returns the cause.
     pub async fn failed(&self) -> Failure {
         self.tasks.shutdown().triggered().await;
-        self.take_failure()
-            .unwrap_or_else(|| Failure::new(Reason::Failed, "a part ended unasked; see the log"))
+        self.take_failure().unwrap_or_else(|| {
+            Failure::new(Reason::Failed, "a component exited unexpectedly; see the log")
+        })
     }
 
-    /// Stops all parts and waits for at most `limit`.
+    /// Stops all tasks, waiting at most `limit`.
     pub async fn stop(&self, limit: Duration) {
         self.tasks.stop_within(limit).await;
     }
@@ -102,20 +103,20 @@ impl Parts {
 pub async fn start_meta(parts: &Parts, config: shardline_meta::Config) -> Result<(), Failure> {
     let id = config.node_id;
     let node = config.build().await.map_err(|error| {
-        Failure::new(Reason::Failed, format!("metadata node {id}: {}", chain(&error)))
+        Failure::new(Reason::Failed, format!("cannot start metadata node {id}: {}", chain(&error)))
     })?;
     parts.run(format!("metadata node {id}"), node.run(parts.shutdown().clone()));
     Ok(())
 }
 
-/// The HTTP port of a process.
+/// Settings of a process's HTTP port.
 #[derive(Clone, Debug)]
 pub struct Admin {
-    /// Where it listens.
+    /// Listen address.
     pub listen: SocketAddr,
-    /// Its certificate; beyond the loopback there is one.
+    /// TLS files; required on a non-loopback address.
     pub tls: Option<AdminTls>,
-    /// The file with the token of whoever may read it; made when it is not there.
+    /// File that contains the local API token; created if it does not exist.
     pub token_file: Option<PathBuf>,
 }
 
@@ -148,7 +149,7 @@ pub async fn start_admin(
     });
     let served = admin::serve(listener, readiness, telemetry, api.clone(), stop.clone());
     parts.run("http", async move {
-        // A client that does not read its answer must not hold up the end.
+        // A client that does not read its response must not delay shutdown.
         let deadline = async {
             stop.triggered().await;
             tokio::time::sleep(ADMIN_STOP).await;
@@ -161,11 +162,16 @@ pub async fn start_admin(
     Ok(api)
 }
 
-/// The hash of the token in a file, which is made when it is not there.
+/// Returns the hash of the token in a file, creating the file if it does not exist.
 fn local_token(path: &std::path::Path) -> Result<secret::SecretHash, Failure> {
     let token = match std::fs::read_to_string(path) {
         Ok(token) if !token.trim().is_empty() => token.trim().to_owned(),
-        Ok(_) => return Err(Failure::new(Reason::Usage, format!("{} is empty", path.display()))),
+        Ok(_) => {
+            return Err(Failure::new(
+                Reason::Usage,
+                format!("token file {} is empty", path.display()),
+            ));
+        }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             let token = format!("local_{}", secret::fresh()?);
             shardline_local::account::write_secret(path, &token)?;
@@ -179,11 +185,12 @@ fn local_token(path: &std::path::Path) -> Result<secret::SecretHash, Failure> {
     Ok(secret::hash(&token))
 }
 
-/// Waits for SIGTERM or SIGINT. A second one ends the process at once: its servers are
-/// told to end by the kernel.
+/// Waits for SIGTERM or SIGINT. A second signal exits the process immediately, and the kernel then
+/// signals its database servers.
 pub async fn stop_signal() -> Result<&'static str, Failure> {
     use tokio::signal::unix::{SignalKind, signal};
-    let failed = |error| Failure::new(Reason::Failed, format!("cannot wait for signals: {error}"));
+    let failed =
+        |error| Failure::new(Reason::Failed, format!("cannot install signal handlers: {error}"));
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let name = tokio::select! {
@@ -195,25 +202,28 @@ pub async fn stop_signal() -> Result<&'static str, Failure> {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        eprintln!("second signal: ending at once");
+        eprintln!("second signal received; exiting immediately");
         std::process::exit(130);
     });
     Ok(name)
 }
 
-/// Reads the certificates of the authorities that prove the shards' servers.
+/// Reads the CA certificates that verify the shards' database servers.
 ///
 /// # Errors
-/// The file cannot be read, or has none.
+/// The file is unreadable or contains no certificate.
 pub fn roots(path: &Path) -> Result<Roots, Failure> {
     let wrong = |why: String| {
-        Failure::new(Reason::Usage, format!("the certificates in {}: {why}", path.display()))
+        Failure::new(
+            Reason::Usage,
+            format!("cannot load CA certificates from {}: {why}", path.display()),
+        )
     };
     let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
     Roots::new(pem).map_err(|error| wrong(chain(&error)))
 }
 
-/// Builds and runs a proxy on the runtime `data`, and what operators do with its cluster.
+/// Builds and runs a proxy on the `data` runtime, and starts the cluster's background services.
 pub async fn start_proxy(
     parts: &Parts,
     mut config: ProxyConfig,
@@ -237,7 +247,10 @@ pub async fn start_proxy(
     config.operations = Some(operations.clone());
     let built = data.spawn(config.build(meta)).await;
     let proxy = built.map_err(|error| Failure::new(Reason::Failed, error))?.map_err(|error| {
-        Failure::new(Reason::Failed, format!("proxy on {listen}: {}", chain(&error)))
+        Failure::new(
+            Reason::Failed,
+            format!("cannot start the proxy on {listen}: {}", chain(&error)),
+        )
     })?;
     let driver = Driver::new(jobs, account, Settings::default(), proxy.incarnation());
     operations.set_driver(driver.clone());
@@ -254,14 +267,14 @@ pub async fn start_proxy(
     parts.keep_running("journal", move |stop| journal.clone().run(stop));
     parts.keep_running("alarms", move |stop| alarms.monitoring.clone().watch_alarms(stop));
     parts.keep_running("backups", move |stop| backups.clone().keep_schedules(stop));
-    parts.keep_running("archive", move |stop| archive.clone().recovery.keep_archive(stop));
+    parts.keep_running("archive", move |stop| archive.recovery.clone().keep_archive(stop));
     parts.keep_running("jobs", move |stop| driver.clone().run(stop));
     let _on_data = data.enter();
     parts.run("proxy", proxy.run(parts.shutdown().clone()));
     Ok(operations)
 }
 
-/// Puts limits and settings in place of the defaults.
+/// Overrides the proxy's configuration with the limits and settings that are set in `shared`.
 pub fn apply(config: &mut ProxyConfig, shared: &SharedSettings) {
     apply_limits(&mut config.limits, &shared.limits);
     let SettingsSpec {

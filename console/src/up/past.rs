@@ -1,5 +1,5 @@
-//! A cluster that begins as another one was: its servers are loaded from an archive before anybody else sees them, and
-//! its metadata service gets the catalog of that moment.
+//! Point-in-time recovery into a new local cluster. The servers are loaded from an archive before
+//! anything else can use them, and the metadata service gets the catalog of that time.
 
 use shardline_admin::{
     exit::{Failure, Reason},
@@ -23,15 +23,15 @@ use std::{
     sync::Arc,
 };
 
-/// What the metadata service gets.
+/// The restored state to write to the metadata service.
 pub(super) struct Brought {
     catalog: Catalog,
     lives: BTreeSet<Incarnation>,
-    /// Numbers that rows have already.
+    /// The highest AUTO_INCREMENT value in each table.
     numbers: BTreeMap<TableId, u64>,
 }
 
-/// Refuses a folder that has a cluster, or one that was not brought back to the end.
+/// Rejects a restore into an existing cluster, and any start after an incomplete restore.
 pub(super) fn check(
     folder: &Folder,
     old: Option<&FolderState>,
@@ -40,20 +40,21 @@ pub(super) fn check(
     let root = folder.root().display();
     match old {
         Some(old) if old.progress.bringing_back => {
-            let message = format!("the cluster in {root} was not brought back to the end");
+            let message = format!("the restore of the cluster in {root} did not complete");
             Err(Failure::new(Reason::Precondition, message)
-                .hint(format!("remove it and begin anew: shardline down --purge --dir {root}")))
+                .hint(format!("remove it and start again: shardline down --purge --dir {root}")))
         }
         Some(_) if past.is_some() => {
-            let message = format!("there is a cluster in {root} already");
-            Err(Failure::new(Reason::Precondition, message)
-                .hint("name a new folder with --dir: what is there is not replaced"))
+            let message = format!("{root} already contains a cluster");
+            Err(Failure::new(Reason::Precondition, message).hint(
+                "choose a new directory with --dir; an existing cluster is never overwritten",
+            ))
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// Makes the folders of servers whose files the archive has.
+/// Creates the data directories of servers that have a physical copy in the archive.
 pub(super) async fn unpack(
     past: &Past,
     folder: &Folder,
@@ -65,11 +66,13 @@ pub(super) async fn unpack(
     let unpacked = tokio::task::spawn_blocking(move || {
         past.unpack(&programs, &account, |shard| folder.shard_data(shard))
     });
-    let broken = |error| Failure::new(Reason::Failed, format!("a worker ended: {error}"));
+    let broken = |error| {
+        Failure::new(Reason::Failed, format!("the task that unpacks the archive failed: {error}"))
+    };
     Ok(unpacked.await.map_err(broken)??)
 }
 
-/// Loads the servers. The seed keeps what is this cluster's own: where its shards are, and the users of its file.
+/// Loads the servers. The seed keeps only this cluster's shard addresses and declared users.
 pub(super) async fn bring(
     past: &Past,
     folder: &Folder,
@@ -81,7 +84,7 @@ pub(super) async fn bring(
     let mut homes: BTreeMap<ShardId, Home> = BTreeMap::new();
     for shard in past.catalog.shards.values() {
         let own = seed.shards.iter().find(|own| own.name == shard.name).ok_or_else(|| {
-            Failure::new(Reason::Failed, format!("there is no server for shard {}", shard.name))
+            Failure::new(Reason::Failed, format!("no local server for shard {}", shard.name))
         })?;
         let scratch = folder.path("shards").join(&shard.name).join("past");
         homes.insert(shard.id, Home { address: own.primary.clone(), scratch });
@@ -117,16 +120,19 @@ pub(super) async fn bring(
     Ok(brought)
 }
 
-/// The column to which the cluster gives numbers.
+/// Returns the name of the table's AUTO_INCREMENT column, if any.
 fn counted(table: &Table) -> Option<String> {
     table.columns.get(table.auto_increment?).map(|column| column.name.clone())
 }
 
 impl Brought {
-    /// Gives it all to a new metadata service.
+    /// Writes the restored state to a new metadata service.
     pub(super) async fn plant(self, meta: &MetaClient) -> Result<(), Failure> {
         let failed = |error: &dyn std::error::Error| {
-            Failure::new(Reason::Failed, format!("writing the catalog: {}", chain(error)))
+            Failure::new(
+                Reason::Failed,
+                format!("cannot write the restored catalog: {}", chain(error)),
+            )
         };
         meta.plant(Arc::new(self.catalog), self.lives).await.map_err(|error| failed(&error))?;
         for (table, last) in self.numbers {

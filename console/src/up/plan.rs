@@ -1,5 +1,5 @@
-//! What a run of `up` will be: how many shards, on which ports. A new cluster follows the
-//! command line and `cluster.yaml`; an old one what its folder remembers.
+//! Decides the shards and ports for a run of `up`. A new cluster follows the command line and
+//! `cluster.yaml`; an existing one follows the state in its directory.
 
 use shardline_admin::exit::{Failure, Reason};
 use shardline_config::{ClusterFile, Seed, seed};
@@ -9,38 +9,38 @@ use shardline_local::{
     settings::ServerTuning,
 };
 
-/// First choices of ports.
+/// Preferred ports.
 const SQL_PORT: u16 = 4306;
 const CONSOLE_PORT: u16 = 4380;
 const META_PORT: u16 = 4390;
-/// Shards of a new cluster when nobody says.
+/// Default number of shards in a new cluster.
 const SHARDS: u32 = 3;
-/// Servers that have no rows and compute for them.
+/// Default number of compute nodes in a new cluster.
 const COMPUTE: u32 = 1;
 
-/// What the user asked for.
+/// The cluster options given on the command line. `None` means that an option was omitted.
 #[derive(Clone, Debug)]
 pub struct Wishes {
-    /// How many shards.
+    /// Number of shards.
     pub shards: Option<u32>,
     /// Port for MySQL clients.
     pub sql_port: Option<u16>,
-    /// Port for health checks and metrics.
+    /// Port of the web console, HTTP API, health checks and metrics.
     pub console_port: Option<u16>,
     /// First port for the metadata nodes and servers of a new cluster.
     pub first_port: Option<u16>,
-    /// How many metadata nodes a new cluster gets.
+    /// Number of metadata nodes in a new cluster.
     pub meta_nodes: u8,
-    /// How many replicas each shard of a new cluster gets.
+    /// Number of replicas per shard in a new cluster.
     pub replicas: Option<u32>,
-    /// What the shards of a new cluster are called; as many as there are, when somebody says. Those that compute have true.
+    /// Each new shard's name and whether it is a compute node. If not empty, overrides the counts.
     pub names: Vec<(String, bool)>,
-    /// How many servers of a new cluster are there to compute.
+    /// Number of compute nodes in a new cluster.
     pub compute: Option<u32>,
 }
 
-/// Decides on shards and ports, which are held from now on. A process that is no cluster may still
-/// take one before it is bound; then binding fails and says so.
+/// Decides the shards and reserves their ports. An unrelated process may still take a port before
+/// it is bound, in which case binding reports the error.
 pub fn decide(
     wishes: &Wishes,
     file: Option<&ClusterFile>,
@@ -101,18 +101,20 @@ pub fn decide(
     Ok(state)
 }
 
-/// What a flag and the cluster file say together.
+/// Combines a flag with the cluster file's value, and fails if they conflict.
 fn agreed(name: &str, flag: Option<u32>, declared: Option<u32>) -> Result<Option<u32>, Failure> {
     match (flag, declared) {
         (Some(flag), Some(declared)) if flag != declared => Err(Failure::new(
             Reason::Usage,
-            format!("{name} says {flag}, the cluster file says {declared}; keep one"),
+            format!(
+                "{name} is {flag}, but the cluster file specifies {declared}; remove one of them"
+            ),
         )),
         (flag, declared) => Ok(flag.or(declared)),
     }
 }
 
-/// What the shards of a new cluster are called, and whether they compute.
+/// Returns each new shard's name and whether it is a compute node.
 fn names(shards: u32, compute: u32) -> Vec<(String, bool)> {
     let named = |letter: char, count: u32, computes: bool| {
         (1..=count).map(move |number| (format!("{letter}{number}"), computes))
@@ -127,7 +129,7 @@ fn refuse_other_count(count: Option<u32>, state: &FolderState) -> Result<(), Fai
             Reason::Precondition,
             format!("this cluster has {has} shards, not {count}"),
         )
-        .hint("start it without --shards, or make another cluster with --dir")),
+        .hint("start it without --shards, or create another cluster with --dir")),
         _ => Ok(()),
     }
 }
@@ -137,9 +139,11 @@ fn refuse_other_compute(wanted: Option<u32>, state: &FolderState) -> Result<(), 
     match wanted {
         Some(wanted) if wanted as usize != has => Err(Failure::new(
             Reason::Precondition,
-            format!("this cluster has {has} servers that compute, not {wanted}"),
+            format!("this cluster has {has} compute nodes, not {wanted}"),
         )
-        .hint("start it without --compute; shardline shard add NAME --local --compute adds one")),
+        .hint(
+            "start it without --compute; to add one: shardline shard add NAME --local --compute",
+        )),
         _ => Ok(()),
     }
 }
@@ -150,9 +154,13 @@ fn refuse_other_replicas(wanted: Option<u32>, state: &FolderState) -> Result<(),
     match state.shards.iter().filter(|shard| !shard.computes).find(differs) {
         Some(shard) => Err(Failure::new(
             Reason::Precondition,
-            format!("shard {} of this cluster has {} replicas", shard.name, shard.replicas.len()),
+            format!(
+                "shard {} has {} replicas, which differs from the requested number",
+                shard.name,
+                shard.replicas.len()
+            ),
         )
-        .hint("start it without --replicas; shardline shard add-replica adds one")),
+        .hint("start it without --replicas; to add one: shardline shard add-replica")),
         None => Ok(()),
     }
 }
@@ -168,8 +176,8 @@ fn add_replicas(state: &mut FolderState, count: u32) {
     }
 }
 
-/// Moves every port that is taken, except those that the user named and those of metadata
-/// nodes of an old cluster, which know each other by them.
+/// Replaces every port that is in use, except ports that the user specified and those of an
+/// existing cluster's metadata nodes, which identify each other by address.
 fn choose_ports(
     wishes: &Wishes,
     state: &mut FolderState,
@@ -191,7 +199,7 @@ fn choose_ports(
     Ok(())
 }
 
-/// How the servers are to run.
+/// Returns the server settings: the defaults, overridden by the file's `local` section.
 pub fn tuning(file: Option<&ClusterFile>) -> ServerTuning {
     let mut tuning = ServerTuning::default();
     if let Some(local) = file.map(|file| &file.local) {
@@ -202,7 +210,7 @@ pub fn tuning(file: Option<&ClusterFile>) -> ServerTuning {
     tuning
 }
 
-/// What the catalog is to hold, besides databases and tables.
+/// Builds the catalog seed, which excludes databases and tables.
 pub fn seed(
     file: Option<&ClusterFile>,
     folder: &Folder,
@@ -231,7 +239,7 @@ pub fn seed(
         .transpose()?;
     let mut users = file.map(seed::users).unwrap_or_default();
     if users.is_empty() && !state.progress.seeded {
-        // On the loopback only, as a fresh MariaDB lets its owner in.
+        // Like a fresh MariaDB, allow root without a password; the proxy is on loopback only.
         let password = Some(String::new());
         users.push(seed::SeedUser {
             name: "root".to_owned(),

@@ -1,8 +1,8 @@
-//! What a person reads when the cluster is ready: every line can be pasted.
+//! The startup summary of a local cluster, with commands that are ready to paste.
 
 use shardline_local::directory::{Folder, RunState};
 
-/// The lines to paste.
+/// Formats the summary. `link` is a one-time console login token, if there is one.
 pub fn lines(folder: &Folder, run: &RunState, link: Option<&str>) -> String {
     let dir = folder.root().display();
     let RunState { sql_port, console_port, pid, .. } = run;
@@ -11,7 +11,7 @@ pub fn lines(folder: &Folder, run: &RunState, link: Option<&str>) -> String {
     let mut text = format!("{}\n", run.headline).trim_start().to_owned();
     let console = match link {
         Some(link) => format!("http://127.0.0.1:{console_port}/?login={link}"),
-        None => format!("shardline console --dir {dir}        (prints a link that logs you in)"),
+        None => format!("shardline console --dir {dir}        (prints a login link)"),
     };
     text.push_str(&format!(
         "SQL      mariadb -h 127.0.0.1 -P {sql_port} -u root{database}        (or: shardline sql --dir {dir}{database})\n\
@@ -21,10 +21,12 @@ pub fn lines(folder: &Folder, run: &RunState, link: Option<&str>) -> String {
     ));
     if run.demo {
         text.push_str(&format!(
-            "Try      SELECT branch_id, SUM(balance) FROM account GROUP BY branch_id;      -- runs on {shards} shards\n         \
-             EXPLAIN SHARDING SELECT * FROM account WHERE customer_id = 42;       -- 1 shard\n         \
-             SHOW CREATE TABLE txn;                                               -- how it is spread\n         \
-             shardline shard add s4 --local --dir {dir} && shardline rebalance start --all --dir {dir}      -- grow\n"
+            "Try      SELECT branch_id, SUM(balance) FROM account GROUP BY branch_id;      -- \
+             runs on {shards} shards\n         EXPLAIN SHARDING SELECT * FROM account WHERE \
+             customer_id = 42;       -- 1 shard\n         SHOW CREATE TABLE \
+             txn;                                               -- how it is sharded\n         \
+             shardline shard add s4 --local --dir {dir} && shardline rebalance start --all --dir \
+             {dir}      -- add a shard\n"
         ));
     } else {
         text.push_str(

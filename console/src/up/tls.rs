@@ -1,22 +1,22 @@
-//! The certificate that a local cluster shows to MySQL clients: made once, signed by an
-//! authority of its own whose certificate clients can be given (`tls/ca.pem`).
+//! The TLS certificate that a local cluster presents to MySQL clients. It is generated once and
+//! signed by the cluster's own CA, whose certificate (`tls/ca.pem`) clients can trust.
 
 use shardline_admin::exit::Failure;
 use shardline_local::{account::write_secret, certificates::Authority, directory::Folder};
 use std::{fs, path::PathBuf};
 
-/// The files of the certificate.
+/// Paths of a local cluster's TLS files.
 #[derive(Clone, Debug)]
 pub struct TlsPaths {
-    /// The authority's certificate, for clients.
+    /// The CA certificate, for clients.
     pub authority: PathBuf,
     /// The server's certificate.
     pub certificate: PathBuf,
-    /// Its key.
+    /// The server's private key.
     pub key: PathBuf,
 }
 
-/// Finds the certificate of a folder or makes it.
+/// Returns the paths of the directory's TLS files, generating the files if necessary.
 pub fn load_or_create(folder: &Folder) -> Result<TlsPaths, Failure> {
     let dir = folder.path("tls");
     let paths = TlsPaths {
@@ -24,7 +24,7 @@ pub fn load_or_create(folder: &Folder) -> Result<TlsPaths, Failure> {
         certificate: dir.join("server.pem"),
         key: dir.join("server-key.pem"),
     };
-    // The key is written last: with it all is there.
+    // The key is written last, so its presence implies that the other files exist.
     if paths.key.is_file() {
         return Ok(paths);
     }

@@ -1,28 +1,28 @@
-//! Waits between attempts: doubling, bounded, with jitter, so that many clients that lost
-//! the same server do not come back in step.
+//! Bounded exponential backoff. Jitter keeps clients that lost the same server from all retrying at
+//! the same time.
 
 use std::{
     hash::{BuildHasher, RandomState},
     time::Duration,
 };
 
-/// The bounds of the waits.
+/// Bounds of the delay between retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BackoffConfig {
-    /// The first wait before jitter, in milliseconds; at least 1.
+    /// First delay before jitter, in milliseconds; at least 1.
     pub first_ms: u64,
-    /// No wait is longer, in milliseconds.
+    /// Maximum delay, in milliseconds.
     pub longest_ms: u64,
 }
 
 impl BackoffConfig {
-    /// Builds a sequence of waits with its own jitter.
+    /// Builds a randomly seeded sequence of delays.
     pub fn build(self) -> Backoff {
         Backoff::seeded(self, RandomState::new().hash_one(0_u8))
     }
 }
 
-/// A sequence of waits. Each is between half of and the whole of the doubled base.
+/// A sequence of retry delays. The base doubles each time; each delay is 50-100% of it.
 #[derive(Clone, Debug)]
 pub struct Backoff {
     config: BackoffConfig,
@@ -31,12 +31,12 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// A repeatable sequence, for tests and simulations.
+    /// Creates a deterministic sequence, for tests and simulations.
     pub fn seeded(config: BackoffConfig, seed: u64) -> Self {
         Self { config, attempt: 0, random: seed }
     }
 
-    /// The next wait.
+    /// Returns the next delay.
     pub fn next_delay(&mut self) -> Duration {
         let doubled = self.config.first_ms.max(1).saturating_mul(1 << self.attempt.min(32));
         self.attempt = self.attempt.saturating_add(1);
@@ -45,12 +45,12 @@ impl Backoff {
         Duration::from_micros(half_us + self.next_random() % (base_us - half_us + 1))
     }
 
-    /// Starts over, after a success.
+    /// Returns to the first delay. Call it after a success.
     pub fn reset(&mut self) {
         self.attempt = 0;
     }
 
-    /// SplitMix64 (Steele, Lea and Flood, 2014): enough to spread clients.
+    /// SplitMix64 (Steele, Lea and Flood, 2014), which is random enough for jitter.
     fn next_random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.random;

@@ -1,4 +1,4 @@
-//! Where parts read the time, so that tests and simulations can give them another.
+//! A clock abstraction, so that tests and simulations can control time.
 
 use parking_lot::Mutex;
 use std::{
@@ -6,16 +6,16 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// A source of time. Decisions use [`Clock::now`]; [`Clock::unix_ms`] is for people.
+/// A time source. Use [`Clock::now`] for decisions and [`Clock::unix_ms`] for display.
 pub trait Clock: Send + Sync + 'static {
-    /// The monotonic time of this machine. Never compared across machines.
+    /// Returns this machine's monotonic time. Never compare it across machines.
     fn now(&self) -> Instant;
 
-    /// Milliseconds since 1970 UTC by the wall clock, which may jump.
+    /// Returns the wall clock as Unix time in milliseconds. It may jump.
     fn unix_ms(&self) -> u64;
 }
 
-/// The machine's own clocks.
+/// The operating system's clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -30,7 +30,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that moves only when told to. Clones share their time.
+/// A clock that only [`ManualClock::advance`] moves. Clones share the same time.
 #[derive(Clone, Debug)]
 pub struct ManualClock {
     start: Instant,

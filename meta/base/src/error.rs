@@ -1,12 +1,12 @@
 //! Formats an error together with its causes.
 
-/// An error with its whole chain of causes, in one line.
+/// Formats an error and its chain of causes as one line.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
         let said = cause.to_string();
-        // Some errors say their causes themselves.
+        // Some errors already include their cause in their message.
         if !text.ends_with(&said) {
             text += &format!(": {said}");
         }

@@ -1,10 +1,9 @@
-//! Named points where a test build crashes, pauses or fails on purpose, as an environment variable says.
-//! Only there with the feature `fault-points`.
+//! Fault injection: named points where a test build crashes, pauses or fails, as configured by an
+//! environment variable. Requires the `fault-points` feature.
 //!
-//! `"settle.before_end=crash,commit.before_decide=pause:3000@2,scan=error@1"`: a point crashes the process,
-//! waits so many milliseconds, or fails its step; `=panic` panics there. `@n` means only the n-th time that the process comes to
-//! it, and without it every time. A point that is at several places is also named `settle.before_end/2`
-//! for the place 2 alone.
+//! Example: `"settle.before_end=crash,commit.before_decide=pause:3000@2,scan=error@1"`. The actions
+//! are `crash`, `pause:MS`, `error` (fail the step) and `panic`. `@n` triggers on the n-th hit
+//! only; the default is every hit. `settle.before_end/2` selects only place 2 of a point.
 
 use std::{
     io::Write,
@@ -12,7 +11,6 @@ use std::{
     time::Duration,
 };
 
-/// What happens at a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Crash,
@@ -30,31 +28,31 @@ struct Point {
     arrivals: AtomicU64,
 }
 
-/// What is to happen at which points.
+/// The configured fault points and their actions.
 #[derive(Debug, Default)]
 pub struct FaultPlan(Vec<Point>);
 
 impl FaultPlan {
-    /// What the environment asks for; a variable that cannot be read is logged, and asks for nothing.
+    /// Reads the plan from an environment variable. An invalid value is logged and ignored.
     pub fn of_environment(variable: &'static str) -> Self {
         let text = std::env::var(variable).unwrap_or_default();
         Self::parse(&text).unwrap_or_else(|part| {
-            tracing::error!(variable, part, "this cannot be read: no fault point is set");
+            tracing::error!(variable, part, "invalid fault specification; no fault point is set");
             Self::default()
         })
     }
 
-    /// Reads a plan.
+    /// Parses a plan.
     ///
     /// # Errors
-    /// The part that cannot be read.
+    /// Returns the first invalid entry.
     pub fn parse(text: &str) -> Result<Self, String> {
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
         let point = |part: &str| Point::parse(part).ok_or_else(|| part.to_owned());
         parts.map(point).collect::<Result<_, _>>().map(Self)
     }
 
-    /// The process is at a point: it may end here, or this may take a while. False: the step is to fail.
+    /// Hits a fault point, which may crash or pause the process. False means fail the step.
     pub async fn arrive(&self, name: &'static str, place: u32) -> bool {
         match self.action(name, place) {
             None => true,
@@ -77,7 +75,7 @@ impl FaultPlan {
     fn action(&self, name: &str, place: u32) -> Option<Action> {
         let here =
             |point: &&Point| point.name == name && point.place.is_none_or(|wanted| wanted == place);
-        // Every entry counts every arrival.
+        // Every matching entry must count the hit, so do not short-circuit.
         self.0.iter().filter(here).filter_map(Point::arrive).last()
     }
 }
@@ -110,7 +108,7 @@ impl Point {
     }
 }
 
-/// Dies as by kill -9: no destructor, no goodbye to any server.
+/// Aborts like kill -9: no destructors run and no connection is closed cleanly.
 fn crash(name: &str, place: u32) -> ! {
     let mut out = std::io::stderr().lock();
     let _ = writeln!(out, "crash at fault point {name} of {place}");

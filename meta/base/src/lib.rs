@@ -1,10 +1,9 @@
-//! Tasks, shutdown, backoff, clock and telemetry; no domain.
+//! Domain-independent runtime support: tasks, shutdown, backoff, clock and telemetry.
 //!
-//! Every long-lived part of Shardline is `Config -> build() -> run(self, shutdown)`. This
-//! crate holds what those parts share: how they are told to stop ([`Shutdown`]), how they
-//! start tasks and wait for them ([`Tasks`]), how they wait between attempts ([`Backoff`]),
-//! where they read the time ([`Clock`]) and where logs and metrics go ([`Telemetry`]). Test builds also
-//! have named points where they fail on purpose.
+//! Every long-lived component follows `Config -> build() -> run(self, shutdown)`. This crate
+//! provides what they share: stop signals ([`Shutdown`]), task groups ([`Tasks`]), retry delays
+//! ([`Backoff`]), time ([`Clock`]), and logs and metrics ([`Telemetry`]). Test builds also have
+//! fault injection points.
 
 mod backoff;
 mod clock;

@@ -9,7 +9,7 @@ use std::{
     task::Poll,
 };
 
-/// The pauses before restarts, which grow while a task keeps failing.
+/// Backoff between restarts of a task that keeps panicking.
 const PAUSES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 10_000 };
 
 static LAST: Mutex<Option<TaskPanic>> = Mutex::new(None);
@@ -17,7 +17,7 @@ static LAST: Mutex<Option<TaskPanic>> = Mutex::new(None);
 /// A panic of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskPanic {
-    /// How many this process has had, including this one.
+    /// Number of task panics in this process, including this one.
     pub count: u64,
     /// The task's name and the panic's message.
     pub description: String,
@@ -51,7 +51,7 @@ where
         });
         let Err(message) = ended.await else { return };
         drop(work);
-        tracing::error!(task = name, message, "a background task panicked and is restarted");
+        tracing::error!(task = name, message, "a background task panicked; restarting it");
         record(format!("{name}: {message}"));
         if stop.or(tokio::time::sleep(pauses.next_delay())).await.is_none() {
             return;

@@ -1,48 +1,48 @@
-//! The signal to stop, as a tree: process -> listener -> session -> statement. Triggering
-//! a node stops everything below it and nothing above it.
+//! Hierarchical shutdown signal: process -> listener -> session -> statement. Triggering a node
+//! stops its descendants but not its ancestors.
 
 use std::future::Future;
 use tokio_util::sync::CancellationToken;
 
-/// One node of the tree. Clones are the same node; [`Shutdown::child`] makes a new one.
+/// A node of the shutdown tree. Clones share the node; [`Shutdown::child`] creates a new one.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown {
     token: CancellationToken,
 }
 
 impl Shutdown {
-    /// The root of a new tree.
+    /// Creates the root of a new tree.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A node below this one: it stops when this one does, or earlier by itself.
+    /// Creates a child that is triggered with this node, and can also be triggered alone.
     pub fn child(&self) -> Self {
         Self { token: self.token.child_token() }
     }
 
-    /// Tells this node and everything below it to stop. Idempotent.
+    /// Signals this node and all its descendants to stop. Idempotent.
     pub fn trigger(&self) {
         self.token.cancel();
     }
 
-    /// Whether this node has been told to stop.
+    /// Whether this node has been triggered.
     pub fn is_triggered(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// Waits until this node is told to stop. Cancel-safe.
+    /// Waits until this node is triggered. Cancel-safe.
     pub async fn triggered(&self) {
         self.token.cancelled().await;
     }
 
-    /// Runs `work` until it ends or this node is told to stop, whichever is first; None
-    /// when stopped. `work` is dropped where it stands, so it must be cancel-safe.
+    /// Runs `work` to completion, or returns `None` if this node is triggered first. In that case
+    /// `work` is dropped, so it must be cancel-safe.
     pub async fn or<F: Future>(&self, work: F) -> Option<F::Output> {
         self.token.run_until_cancelled(work).await
     }
 
-    /// The token itself, for code that knows tokio-util and not this crate.
+    /// Returns the underlying token, for code that uses tokio-util directly.
     pub fn token(&self) -> &CancellationToken {
         &self.token
     }

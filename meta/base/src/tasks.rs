@@ -1,5 +1,5 @@
-//! A group of tasks with names, started by one parent that waits for all of them. What
-//! happens when a task ends is its [`Policy`]; no task is ever forgotten.
+//! Groups of named tasks. The parent that starts a task also waits for it, so no task is detached.
+//! A task's [`Policy`] determines what happens when it exits.
 
 use crate::Shutdown;
 use parking_lot::Mutex;
@@ -7,18 +7,16 @@ use std::{borrow::Cow, collections::BTreeMap, future::Future, sync::Arc, time::D
 use tokio::{runtime::Handle, task::AbortHandle};
 use tokio_util::task::TaskTracker;
 
-/// What the end of a task means to its group.
+/// How the exit of a task affects its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
-    /// The group cannot go on without it: when it ends or panics before the group was
-    /// told to stop, the group is told to stop.
+    /// The group shuts down if this task exits or panics.
     Essential,
-    /// Its end concerns nobody else (a session). A panic is logged and stays its own.
+    /// The group continues when this task (e.g. a session) exits. A panic is only logged.
     Isolated,
 }
 
-/// A group of named tasks below one [`Shutdown`] node. Dropping the group stops and
-/// aborts what still runs.
+/// A group of named tasks under one [`Shutdown`] node. Dropping it aborts the remaining tasks.
 #[derive(Debug)]
 pub struct Tasks {
     group: Arc<Group>,
@@ -35,12 +33,12 @@ struct Group {
 #[derive(Debug, Default)]
 struct Running {
     next: u64,
-    /// The handle is absent in the short time between the spawn and its registration.
+    /// The handle is `None` between spawning the task and storing its handle.
     tasks: BTreeMap<u64, (Cow<'static, str>, Option<AbortHandle>)>,
 }
 
 impl Tasks {
-    /// A group whose shutdown node is a child of `parent`.
+    /// Creates a group whose shutdown node is a child of `parent`.
     pub fn new(name: &'static str, parent: &Shutdown) -> Self {
         Self {
             group: Arc::new(Group {
@@ -52,7 +50,7 @@ impl Tasks {
         }
     }
 
-    /// The group's own shutdown node; tasks take a clone or a child of it.
+    /// Returns the group's shutdown node. Tasks take a clone or a child of it.
     pub fn shutdown(&self) -> &Shutdown {
         &self.group.shutdown
     }
@@ -91,20 +89,20 @@ impl Tasks {
     {
         let id = self.group.register(name.into());
         let ending = Ending { group: self.group.clone(), id, policy, finished: false };
-        // Boxed: an async block would keep room for it twice.
+        // Boxed, because the async block would otherwise reserve space for the future twice.
         let work = Box::pin(work);
         let task = async move {
             work.await;
             ending.finish();
         };
         let task = self.group.tracker.spawn_on(task, runtime);
-        // The entry is gone already when the task was faster than this line.
+        // The entry is missing if the task has already finished.
         if let Some(entry) = self.group.running.lock().tasks.get_mut(&id) {
             entry.1 = Some(task.abort_handle());
         }
     }
 
-    /// How many tasks have not ended.
+    /// Returns the number of running tasks.
     pub fn len(&self) -> usize {
         self.group.tracker.len()
     }
@@ -114,15 +112,15 @@ impl Tasks {
         self.group.tracker.is_empty()
     }
 
-    /// Tells the tasks to stop and waits for all of them, however long that takes.
+    /// Signals the tasks to stop and waits for all of them, with no timeout.
     pub async fn stop(&self) {
         self.group.shutdown.trigger();
         self.group.tracker.close();
         self.group.tracker.wait().await;
     }
 
-    /// Tells the tasks to stop and waits for at most `limit`. Those that are still running
-    /// then are named in the log, aborted, waited for and returned by name.
+    /// Signals the tasks to stop and waits up to `limit`. Tasks still running after that are
+    /// logged, aborted and awaited. Returns their names.
     pub async fn stop_within(&self, limit: Duration) -> Vec<String> {
         if tokio::time::timeout(limit, self.stop()).await.is_ok() {
             return Vec::new();
@@ -163,7 +161,7 @@ impl Group {
     }
 }
 
-/// Runs when a task's future is dropped: after its end, its panic or its abort.
+/// Drop guard that runs when a task completes, panics or is aborted.
 struct Ending {
     group: Arc<Group>,
     id: u64,

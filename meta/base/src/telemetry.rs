@@ -1,5 +1,5 @@
-//! Where logs and metrics of a process go: structured logs to standard output, as text or
-//! JSON, and metrics in a recorder whose state is rendered as Prometheus text on demand.
+//! Process-wide logs and metrics. Structured logs go to standard output as text or JSON. Metrics go
+//! to a recorder that renders the Prometheus text format on demand.
 
 use crate::Shutdown;
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
@@ -9,20 +9,20 @@ use tracing_subscriber::{EnvFilter, filter::ParseError, util::TryInitError};
 /// How often histograms are drained, so that they do not grow between two scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Upper bounds of the buckets of every histogram, in the histogram's own unit (seconds for
-/// durations): fixed, so that nodes can be added up.
+/// Upper bucket bounds of every histogram, in its own unit (seconds for durations). They are fixed
+/// so that histograms can be aggregated across nodes.
 const BUCKETS: [f64; 16] = [
     0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0,
 ];
 
-/// The form of a log line.
+/// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// One readable line an event.
+    /// One human-readable line per event.
     #[default]
     Text,
-    /// One JSON object an event.
+    /// One JSON object per event.
     Json,
 }
 
@@ -38,13 +38,12 @@ impl FromStr for LogFormat {
     }
 }
 
-/// What to log and how.
+/// Logging settings.
 #[derive(Clone, Debug)]
 pub struct TelemetryConfig {
-    /// The form of a log line.
+    /// Format of log lines.
     pub format: LogFormat,
-    /// Which events: a level (`info`) or directives as `RUST_LOG` has them
-    /// (`info,openraft=error`).
+    /// A log level (`info`) or `RUST_LOG` directives (`info,openraft=error`).
     pub filter: String,
 }
 
@@ -57,22 +56,22 @@ impl Default for TelemetryConfig {
     }
 }
 
-/// Why telemetry was not set up.
+/// An error setting up telemetry.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter's text is wrong.
-    #[error("cannot read the log filter {filter:?}")]
+    /// The log filter is invalid.
+    #[error("invalid log filter {filter:?}")]
     Filter {
         /// The filter as given.
         filter: String,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: ParseError,
     },
-    /// A log subscriber was installed before.
+    /// A log subscriber is already installed.
     #[error("cannot install the log subscriber")]
     Log(#[source] TryInitError),
-    /// A metrics recorder was installed before, or it cannot be built.
+    /// A metrics recorder is already installed, or building one failed.
     #[error("cannot install the metrics recorder")]
     Metrics(#[source] BuildError),
 }
@@ -117,8 +116,8 @@ fn with_moved_targets(filter: &str) -> String {
 }
 
 impl TelemetryConfig {
-    /// Installs the process's log subscriber and metrics recorder: once a process, before
-    /// the first metric handle is taken.
+    /// Installs the global log subscriber and metrics recorder. Call it once per process, before
+    /// creating any metric handle.
     pub fn build(self) -> Result<Telemetry, TelemetryError> {
         use tracing_subscriber::util::SubscriberInitExt;
         let filter = EnvFilter::from_str(&with_moved_targets(&self.filter))
@@ -148,12 +147,12 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// All metrics in Prometheus' text form.
+    /// Renders all metrics in the Prometheus text format.
     pub fn render(&self) -> String {
         self.metrics.render()
     }
 
-    /// Keeps the recorder's memory bounded; runs until told to stop.
+    /// Keeps the recorder's memory bounded. Runs until shutdown.
     pub async fn run(self, shutdown: Shutdown) {
         while shutdown.or(tokio::time::sleep(UPKEEP_INTERVAL)).await.is_some() {
             self.metrics.run_upkeep();

@@ -1,5 +1,5 @@
-//! Carries requests to the leader: keeps idle connections, follows hints, retries with
-//! backoff until the operation's time is over. Every request is safe to repeat.
+//! Sends requests to the leader: pools idle connections, follows leader hints, and retries with
+//! backoff until the operation times out. Every request is safe to retry.
 
 use crate::{
     CallError, ClientConfig,
@@ -17,27 +17,26 @@ use std::{
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
-/// How many requests of one process are on the way at once; more wait.
+/// Maximum concurrent requests per process; further requests wait.
 const CALLS_MAX: usize = 32;
-/// How many idle connections are kept.
 const IDLE_MAX: usize = 4;
 
-/// The way to the leader.
+/// Finds the leader and sends requests to it.
 pub(crate) struct Caller {
     pub(crate) config: ClientConfig,
     tls: Option<TlsConnector>,
-    /// Nodes that came after this process was told where the service is.
+    /// Nodes discovered from the cluster status that are not among the configured endpoints.
     learned: Mutex<Vec<String>>,
-    /// The last endpoint that answered as the leader or was named as it.
+    /// The endpoint that last responded as the leader, or that a leader hint named.
     leader: Mutex<Option<String>>,
     next_endpoint: AtomicUsize,
-    /// Idle connections and where they go, oldest first.
+    /// Idle connections with their endpoints, oldest first.
     idle: Mutex<VecDeque<(String, Frames)>>,
     permits: Semaphore,
     shutdown: Shutdown,
 }
 
-/// Why one attempt gave no answer.
+/// Why one attempt got no response.
 #[derive(Debug, thiserror::Error)]
 enum AttemptError {
     #[error(transparent)]
@@ -46,11 +45,10 @@ enum AttemptError {
     Frame { endpoint: String, source: FrameError },
     #[error("{endpoint} closed the connection")]
     Closed { endpoint: String },
-    #[error("{endpoint} gave no answer in time")]
+    #[error("{endpoint} did not respond in time")]
     Timeout { endpoint: String },
 }
 
-/// One answer, and how many attempts it took.
 pub(crate) struct Answer {
     pub(crate) response: Response,
     pub(crate) attempts: u32,
@@ -70,7 +68,7 @@ impl Caller {
         }
     }
 
-    /// Asks until the leader answers or the operation's time is over.
+    /// Retries the request until the leader responds or the call timeout expires.
     pub(crate) async fn call(
         &self,
         operation: &'static str,
@@ -80,7 +78,7 @@ impl Caller {
         self.call_within(operation, request, limit).await
     }
 
-    /// As [`Caller::call`], with a limit of its own.
+    /// Like [`Caller::call`], with an explicit timeout.
     pub(crate) async fn call_within(
         &self,
         operation: &'static str,
@@ -115,8 +113,8 @@ impl Caller {
             match self.attempt(&endpoint, request).await {
                 Ok(Response::NotLeader { leader }) => {
                     *last.lock() = match &leader {
-                        Some(leader) => format!("{endpoint} says that {leader} is the leader"),
-                        None => format!("{endpoint} knows no leader"),
+                        Some(leader) => format!("{endpoint} reports that {leader} is the leader"),
+                        None => format!("{endpoint} reports no leader"),
                     };
                     let new_hint = leader.as_ref().is_some_and(|leader| *leader != endpoint);
                     self.set_leader(leader.filter(|leader| *leader != endpoint));
@@ -148,12 +146,12 @@ impl Caller {
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
-        // 2^32 attempts do not fit any limit.
+        // Unreachable in practice: the timeout expires long before 2^32 attempts.
         Err(CallError::Stopping { operation })
     }
 
     async fn attempt(&self, endpoint: &str, request: &Request) -> Result<Response, AttemptError> {
-        // An idle connection may have died unnoticed: that is no attempt of its own.
+        // An idle connection may be stale, so its failure does not count as an attempt.
         if let Some(frames) = self.take_idle(endpoint)
             && let Ok(response) = self.exchange(endpoint, frames, request).await
         {
@@ -186,13 +184,13 @@ impl Caller {
         }
     }
 
-    /// A new connection, for a watch.
+    /// Opens a new, unpooled connection, as a watch needs.
     pub(crate) async fn connect(&self, endpoint: &str) -> Result<Frames, TransportError> {
         let limit = Duration::from_millis(self.config.timing.connect_timeout_ms);
         transport::connect(endpoint, self.tls.as_ref(), Channel::Client, limit).await
     }
 
-    /// The leader as far as known, else the next endpoint in turn.
+    /// Returns the cached leader, or else the next endpoint in round-robin order.
     pub(crate) fn pick_endpoint(&self) -> String {
         if let Some(leader) = self.leader.lock().clone() {
             return leader;
@@ -203,24 +201,24 @@ impl Caller {
         told.get(turn).unwrap_or_else(|| &learned[turn - told.len()]).clone()
     }
 
-    /// Remembers nodes that this process was not told of.
+    /// Records the nodes in `seen` that are not among the configured endpoints.
     pub(crate) fn learn(&self, seen: &ClusterStatus) {
         let known = |address: &String| self.config.endpoints.contains(address);
         let nodes = seen.nodes.iter().map(|node| &node.address);
         *self.learned.lock() = nodes.filter(|address| !known(address)).cloned().collect();
     }
 
-    /// Remembers or forgets who the leader is.
+    /// Sets or clears the cached leader address.
     pub(crate) fn set_leader(&self, leader: Option<String>) {
         *self.leader.lock() = leader;
     }
 
-    /// All endpoints, for messages.
+    /// Lists the configured endpoints, for error messages.
     pub(crate) fn endpoints(&self) -> String {
         self.config.endpoints.join(", ")
     }
 
-    /// When an operation that starts now is over.
+    /// Returns the deadline of an operation that starts now.
     pub(crate) fn deadline(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.config.timing.call_timeout_ms)
     }
@@ -240,7 +238,6 @@ impl Caller {
     }
 }
 
-/// An error with its sources on one line.
 pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

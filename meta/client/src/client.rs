@@ -1,4 +1,4 @@
-//! The front door: one [`MetaClient`] for a process.
+//! [`MetaClient`], the entry point to the metadata service. Each process has one.
 
 use crate::{
     CallError, ClientConfig, ClusterStatus, ConnectError, LeaseError, MarkError, ProposeError,
@@ -34,31 +34,29 @@ use tokio::{runtime::Handle, sync::watch};
 pub struct MetaClient {
     shared: Arc<Shared>,
     tasks: Tasks,
-    /// Where it connected: its tasks run there, whoever asks for them.
+    /// The runtime that called `connect`. All background tasks run on it.
     runtime: Handle,
 }
 
-/// What the client and its tasks share.
 pub(crate) struct Shared {
     pub(crate) caller: Caller,
     catalog: ArcSwap<Catalog>,
-    /// Every catalog that may be in use: as many as somebody holds, and the newest.
+    /// Catalogs that may be in use: the newest, and older ones that are still referenced.
     in_use: Mutex<Vec<(Epoch, Weak<Catalog>)>>,
     /// None until the first catalog arrives.
     epoch: watch::Sender<Option<Epoch>>,
-    /// The same, for users, who never see None.
+    /// Mirrors `epoch` without the `Option`, for subscribers.
     known_epoch: watch::Sender<Epoch>,
     watch_failure: Mutex<String>,
     client: u64,
     next_request: AtomicU64,
-    /// The note of the last lease; None where there is no file for it, or another process has that.
+    /// The lease file. `None` if not configured, or if it cannot be opened and locked.
     pub(crate) note: Mutex<Option<LeaseNote>>,
 }
 
 impl MetaClient {
-    /// Reaches the service and waits for the first catalog, at most the call timeout.
-    /// `shutdown` ends the client with its leases, so trigger it after the users of the
-    /// client have drained, not before.
+    /// Connects and waits up to the call timeout for the first catalog. `shutdown` stops the client
+    /// and its leases, so trigger it only after the client's users have drained.
     pub async fn connect(
         config: ClientConfig,
         shutdown: &Shutdown,
@@ -72,7 +70,7 @@ impl MetaClient {
         let note = config.lease_file.as_deref().and_then(|path| {
             let taken = LeaseNote::take(path);
             let tell =
-                |error| tracing::warn!(path = %path.display(), %error, "no note of the lease");
+                |error| tracing::warn!(path = %path.display(), %error, "cannot use the lease file");
             taken.map_err(tell).ok()
         });
         let shared = Arc::new(Shared {
@@ -104,27 +102,27 @@ impl MetaClient {
         }
     }
 
-    /// The newest catalog that has arrived. A few nanoseconds; never waits.
+    /// Returns the newest catalog received. Takes a few nanoseconds and never blocks.
     #[inline]
     pub fn catalog(&self) -> Arc<Catalog> {
         self.shared.catalog.load_full()
     }
 
-    /// The oldest epoch of which somebody still holds the catalog. Never above that of
-    /// [`MetaClient::catalog`].
+    /// Returns the oldest epoch whose catalog is still referenced in this process. Never newer than
+    /// the epoch of [`MetaClient::catalog`].
     pub fn oldest_in_use(&self) -> Epoch {
         self.shared.oldest_in_use()
     }
 
-    /// The epoch of [`MetaClient::catalog`], as a value that can be waited on.
+    /// Subscribes to the epoch of [`MetaClient::catalog`].
     pub fn subscribe(&self) -> watch::Receiver<Epoch> {
         self.shared.known_epoch.subscribe()
     }
 
-    /// Applies a change, exactly once however often the leader changes meanwhile, and
-    /// returns when [`MetaClient::catalog`] has it.
+    /// Applies a change exactly once, even across leader changes, and waits until
+    /// [`MetaClient::catalog`] includes it.
     ///
-    /// After [`CallError::Unavailable`] the outcome is unknown: look at a later catalog.
+    /// After [`CallError::Unavailable`] the outcome is unknown; check a later catalog.
     pub async fn propose(&self, change: Change) -> Result<Applied, ProposeError> {
         let deadline = self.shared.caller.deadline();
         let change = Arc::new(change);
@@ -144,7 +142,7 @@ impl MetaClient {
                     return Ok(applied);
                 }
                 Response::Rejected(error) => return Err(ProposeError::Rejected(error)),
-                // The only attempt was not carried out: this catalog is just very old.
+                // The only attempt was not applied: the local catalog is too stale.
                 Response::Forgotten { epoch } if answer.attempts == 1 && epoch > base => {
                     self.wait_until_here(epoch, deadline).await?;
                 }
@@ -154,7 +152,7 @@ impl MetaClient {
         }
     }
 
-    /// Raises the cluster version to the newest that this build supports. May be repeated.
+    /// Raises the cluster version to the newest that this build supports. Idempotent.
     ///
     /// # Errors
     /// [`CallError::Refused`] names each metadata node and proxy that runs an older build.
@@ -165,16 +163,16 @@ impl MetaClient {
         Ok(())
     }
 
-    /// Reserves `count` consecutive numbers of a table's sequence, none below `at_least`.
-    /// Numbers start at 1 and are never given twice; a range may be lost unused. A count
-    /// of 0 only moves the sequence forward.
+    /// Reserves `count` consecutive values of a table's sequence, none below `at_least`. Values
+    /// start at 1 and are never issued twice, but a range may go unused. A `count` of 0 only
+    /// advances the sequence.
     pub async fn reserve(
         &self,
         table: TableId,
         count: u64,
         at_least: Option<u64>,
     ) -> Result<Range<u64>, ReserveError> {
-        let operation = "reserve sequence numbers";
+        let operation = "reserve AUTO_INCREMENT values";
         let request = Request::Reserve { table, count, at_least };
         match self.shared.caller.call(operation, &request).await?.response {
             Response::Reserved { first, end } => Ok(first..end),
@@ -183,13 +181,13 @@ impl MetaClient {
         }
     }
 
-    /// Takes a lease on a proxy id and renews it in the background until it is dropped.
+    /// Acquires a lease on a proxy id and renews it in the background until it is dropped.
     pub async fn lease(&self, registration: ProxyRegistration) -> Result<ProxyLease, LeaseError> {
         lease::acquire(&self.shared, &self.tasks, &self.runtime, registration).await
     }
 
-    /// Tells the service that an ended incarnation is fenced on every shard, at this time
-    /// (seconds since 1970). May be repeated: the first time stays.
+    /// Records that an ended incarnation was fenced on every shard at `at_unix_s` (Unix time in
+    /// seconds). Idempotent: the first timestamp is kept.
     pub async fn mark_fenced(
         &self,
         incarnation: Incarnation,
@@ -199,7 +197,7 @@ impl MetaClient {
         self.mark("mark an incarnation as fenced", &request).await
     }
 
-    /// Tells the service that nothing is left of a fenced incarnation. May be repeated.
+    /// Records that a fenced incarnation has been fully cleaned up. Idempotent.
     pub async fn mark_swept(&self, incarnation: Incarnation) -> Result<(), MarkError> {
         self.mark("mark an incarnation as swept", &Request::MarkSwept { incarnation }).await
     }
@@ -212,16 +210,16 @@ impl MetaClient {
         }
     }
 
-    /// The state of the service: the leader's view, or any node's when there is no leader.
+    /// Returns the service status from the leader, or from any node if there is no leader.
     pub async fn cluster_status(&self) -> Result<ClusterStatus, CallError> {
-        let operation = "read the state of the metadata service";
+        let operation = "read the status of the metadata service";
         match self.shared.caller.call(operation, &Request::ClusterStatus).await?.response {
             Response::Status(status) => Ok(self.leaders_view(*status).await),
             other => Err(self.unexpected(operation, &other)),
         }
     }
 
-    /// Asks the leader that a status names; its view has replication and renewals.
+    /// Queries the leader named in `seen`, which alone reports replication and renewals.
     async fn leaders_view(&self, seen: ClusterStatus) -> ClusterStatus {
         let leader = seen.nodes.iter().find(|node| Some(node.id) == seen.leader);
         self.shared.caller.set_leader(leader.map(|leader| leader.address.clone()));
@@ -230,7 +228,7 @@ impl MetaClient {
             return seen;
         }
         let limit = Duration::from_millis(self.shared.caller.config.timing.attempt_timeout_ms);
-        let operation = "read the state of the metadata service";
+        let operation = "read the status of the metadata service";
         let asked = self.shared.caller.call_within(operation, &Request::ClusterStatus, limit);
         match asked.await.map(|answer| answer.response) {
             Ok(Response::Status(status)) => *status,
@@ -238,33 +236,33 @@ impl MetaClient {
         }
     }
 
-    /// Lets a metadata node that runs follow the log, without a vote. May be repeated.
+    /// Adds a running metadata node as a learner (non-voting member). Idempotent.
     ///
     /// # Errors
-    /// The number or the address is another node's, or there is no leader.
+    /// Another node has the same id or address, or there is no leader.
     pub async fn add_node(&self, id: u64, address: String) -> Result<(), CallError> {
         self.change_nodes("add a metadata node", &Request::AddNode { id, address }).await
     }
 
-    /// Says which metadata nodes vote; all others leave. May be repeated.
+    /// Sets the voting metadata nodes and removes all others. Idempotent.
     ///
     /// # Errors
-    /// One of them does not have the log yet, their number is wrong, or there is no leader.
+    /// A new voter has not caught up, the count is not 1, 3 or 5, or there is no leader.
     pub async fn set_voters(&self, ids: BTreeSet<u64>) -> Result<(), CallError> {
-        self.change_nodes("change the metadata nodes", &Request::SetVoters { ids }).await
+        self.change_nodes("change the voting metadata nodes", &Request::SetVoters { ids }).await
     }
 
-    /// Gives a service that is new the catalog of another one, and returns when [`MetaClient::catalog`] has it.
-    /// `ended` are the lives of proxies that may have left something on the shards.
+    /// Bootstraps a new service with another one's catalog and waits for [`MetaClient::catalog`] to
+    /// have it. `ended` lists the incarnations that may have left state on the shards.
     ///
     /// # Errors
-    /// The service has a catalog, this one is too large for a message, or there is no leader.
+    /// The service already has a catalog, `catalog` exceeds one message, or there is no leader.
     pub async fn plant(
         &self,
         catalog: Arc<Catalog>,
         ended: BTreeSet<Incarnation>,
     ) -> Result<(), ProposeError> {
-        let (deadline, operation) = (self.shared.caller.deadline(), "plant a catalog");
+        let (deadline, operation) = (self.shared.caller.deadline(), "bootstrap the catalog");
         let request = Request::Plant { catalog, ended };
         match self.shared.caller.call(operation, &request).await?.response {
             Response::Planted { epoch } => self.wait_until_here(epoch, deadline).await,
@@ -284,8 +282,8 @@ impl MetaClient {
         }
     }
 
-    /// Stops the background tasks and waits for them. Leases that are still held end when
-    /// their time does, so release them first.
+    /// Stops the background tasks and waits for them. Release leases first; otherwise they remain
+    /// until they expire.
     pub async fn stop(&self) {
         self.tasks.stop().await;
     }
@@ -304,10 +302,10 @@ impl MetaClient {
 }
 
 impl Shared {
-    /// Makes a catalog the current one; watchers see it before they see its epoch.
+    /// Installs a new current catalog, and only then notifies subscribers of its epoch.
     pub(crate) fn publish(&self, catalog: Arc<Catalog>) {
         let epoch = catalog.epoch;
-        // Noted before anybody can hold it.
+        // Register the catalog before any reader can reference it.
         let mut in_use = self.in_use.lock();
         in_use.retain(|(_, catalog)| catalog.strong_count() > 0);
         in_use.push((epoch, Arc::downgrade(&catalog)));
@@ -317,7 +315,7 @@ impl Shared {
         self.epoch.send_replace(Some(epoch));
     }
 
-    /// Why no newer catalog has arrived.
+    /// Returns the last error of the catalog stream.
     pub(crate) fn watch_failure(&self) -> String {
         self.watch_failure.lock().clone()
     }
@@ -338,7 +336,7 @@ impl Shared {
         CallError::Refused {
             operation,
             endpoints: self.caller.endpoints(),
-            reason: format!("the answer does not fit the question: {response:?}"),
+            reason: format!("unexpected response: {response:?}"),
         }
     }
 
@@ -351,7 +349,7 @@ impl Shared {
         RequestId { client: self.client, number }
     }
 
-    /// Waits until the catalog has arrived and reached `epoch`; false at the deadline.
+    /// Waits for a catalog of at least `epoch`. Returns false if the deadline passes first.
     pub(crate) async fn wait_for(&self, epoch: Epoch, deadline: Instant) -> bool {
         let mut epochs = self.epoch.subscribe();
         let reached = epochs.wait_for(|known| known.is_some_and(|known| known >= epoch));

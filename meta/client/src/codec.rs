@@ -15,19 +15,19 @@ use shardline_model::{
 /// An encoded value. The caller stores or sends the version with the bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Encoded {
-    /// The version whose layout the bytes have.
+    /// The cluster version whose layout the bytes use.
     pub version: ClusterVersion,
-    /// The value.
+    /// The postcard encoding of the value.
     pub bytes: Vec<u8>,
 }
 
 /// Why a value cannot be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// A later release wrote it.
+    /// The data was written by a later release.
     #[error(transparent)]
     Newer(#[from] NewerFormat),
-    /// The bytes contain something that their version does not have.
+    /// The bytes contain a feature that their declared version lacks.
     #[error("the metadata is marked with an older version, but {0}")]
     Mismarked(VersionRequired),
     /// The bytes are not a value of the expected type.
@@ -36,7 +36,7 @@ pub enum CodecError {
     /// Bytes are left after the value.
     #[error("{bytes} bytes follow the encoded metadata")]
     Trailing {
-        /// How many.
+        /// Number of trailing bytes.
         bytes: usize,
     },
 }

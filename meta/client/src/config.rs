@@ -1,24 +1,24 @@
-//! What a client is told: where the service is and how long to wait for it.
+//! Client settings: the endpoints of the metadata service, and timeouts.
 
 use crate::TlsFiles;
 use shardline_base::BackoffConfig;
 use std::path::PathBuf;
 
-/// How a process reaches the metadata service.
+/// Connection settings for the metadata service.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// The nodes, `HOST:PORT` each; one that answers is enough to find the leader.
+    /// Node addresses as `HOST:PORT`. One reachable node is enough to find the leader.
     pub endpoints: Vec<String>,
-    /// Mutual TLS; required by a service that listens beyond the loopback.
+    /// Mutual TLS files; required if the service listens on a non-loopback address.
     pub tls: Option<TlsFiles>,
-    /// Limits on waiting.
+    /// Timeouts and retry backoff.
     pub timing: ClientTiming,
-    /// A file of this place's alone, by which the next process here ends the lease of this one if it has died.
+    /// A file unique to this instance, so that its successor can end the lease after a crash.
     pub lease_file: Option<PathBuf>,
 }
 
 impl ClientConfig {
-    /// Endpoints without TLS and with the usual limits.
+    /// Creates a configuration with no TLS and the default timeouts.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -29,18 +29,18 @@ impl ClientConfig {
     }
 }
 
-/// Limits on waiting.
+/// Client timeouts and retry backoff.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientTiming {
-    /// For a connection to one node, TLS included, in milliseconds.
+    /// Timeout for connecting to one node, including TLS, in milliseconds.
     pub connect_timeout_ms: u64,
-    /// For one node's answer, in milliseconds; then another node is asked.
+    /// Timeout for one node's response, in milliseconds; another node is then tried.
     pub attempt_timeout_ms: u64,
-    /// For a whole operation with its retries, in milliseconds. Longer than an election.
+    /// Timeout for an operation with all retries, in milliseconds. Longer than an election.
     pub call_timeout_ms: u64,
-    /// A watched node that is silent for so long is left, in milliseconds.
+    /// The watch reconnects after this long without an event, in milliseconds.
     pub silence_timeout_ms: u64,
-    /// Waits between attempts.
+    /// Delays between attempts.
     pub backoff: BackoffConfig,
 }
 

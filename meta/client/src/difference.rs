@@ -1,5 +1,6 @@
-//! The last read that was answered in two ways with different rows, kept in the catalog for whoever raises alarms. It has no
-//! value of a row, since all who may see alarms read it: those are in the proxy's log.
+//! Records the latest self-check mismatch (two executions of a read returned different rows) in the
+//! catalog, where it raises an alarm. Anyone who can see alarms can read the record, so it contains
+//! no row values; those are in the proxy's log.
 
 use crate::MetaClient;
 use serde::{Deserialize, Serialize};
@@ -8,24 +9,24 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const KIND: &str = "self-check";
 const NAME: &str = "difference";
-/// One stands for all that follow it within so many seconds.
+/// Further mismatches within this many seconds of the recorded one are not recorded.
 const PAUSE_S: u64 = 60;
-/// How long a session waits for the metadata service to keep it.
+/// How long a session waits for the metadata service to store the record.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The longest text that is kept.
+/// Maximum length of the stored evidence, in bytes.
 const EVIDENCE_BYTES_MAX: usize = 1_000;
 
-/// Two answers that differ.
+/// A mismatch between two results of the same read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
-    /// When, in seconds since 1970.
+    /// When it was detected, in Unix seconds.
     pub unix_s: u64,
-    /// Both answers by their numbers of rows and checksums, and the statement without its values.
+    /// The row count and checksum of both results, and the statement without its literals.
     pub evidence: String,
 }
 
 impl Difference {
-    /// The last one of any proxy.
+    /// Returns the latest mismatch reported by any proxy.
     pub fn last(catalog: &Catalog) -> Option<Self> {
         Self::kept(catalog)?.1
     }
@@ -35,7 +36,7 @@ impl Difference {
         Some((record.version, serde_json::from_str(&record.text).ok()))
     }
 
-    /// Keeps one of now.
+    /// Records a mismatch, unless one was recorded within [`PAUSE_S`].
     pub async fn report(meta: &MetaClient, mut evidence: String) {
         let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let (from, last) = Self::kept(&meta.catalog()).unzip();
@@ -47,7 +48,7 @@ impl Difference {
         let change = Change::PutRecord { kind: KIND.into(), name: NAME.into(), from, text };
         if !matches!(tokio::time::timeout(PATIENCE, meta.propose(change)).await, Ok(Ok(_))) {
             tracing::warn!(
-                "the difference may raise no alarm: the metadata service has not taken it"
+                "cannot store the self-check mismatch in the catalog; it may not raise an alarm"
             );
         }
     }

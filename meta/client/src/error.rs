@@ -1,4 +1,4 @@
-//! What can go wrong for a client. Each text says which operation failed and where.
+//! Client errors. Each message names the failed operation and, where known, the endpoints.
 
 use crate::{
     TlsError,
@@ -6,38 +6,38 @@ use crate::{
 };
 use shardline_model::id::Epoch;
 
-/// An operation got no answer from the leader, or none that makes sense.
+/// An operation got no usable response from the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// No leader answered in time. The operation may or may not have been carried out.
+    /// No leader responded in time. The operation may or may not have been applied.
     #[error(
-        "cannot {operation}: no leader of the metadata service at {endpoints} answered within \
-         {waited_ms} ms ({last}); its outcome is unknown if it was a change"
+        "cannot {operation}: no leader of the metadata service at {endpoints} responded within \
+         {waited_ms} ms ({last}); if this was a change, its outcome is unknown"
     )]
     Unavailable {
-        /// What was wanted.
+        /// The operation that failed.
         operation: &'static str,
-        /// Who was asked.
+        /// The endpoints that were tried.
         endpoints: String,
-        /// For how long.
+        /// Time waited, in milliseconds.
         waited_ms: u64,
-        /// What the last attempt met.
+        /// The error of the last attempt.
         last: String,
     },
-    /// The service will never accept this request.
-    #[error("cannot {operation}: the metadata service at {endpoints} refused it: {reason}")]
+    /// The service refused the request; retrying will not help.
+    #[error("cannot {operation}: the metadata service at {endpoints} refused: {reason}")]
     Refused {
-        /// What was wanted.
+        /// The operation that failed.
         operation: &'static str,
-        /// Who was asked.
+        /// The endpoints that were tried.
         endpoints: String,
-        /// Why.
+        /// The reason for the refusal.
         reason: String,
     },
     /// The process is stopping.
-    #[error("cannot {operation}: the client of the metadata service is stopping")]
+    #[error("cannot {operation}: the metadata client is shutting down")]
     Stopping {
-        /// What was wanted.
+        /// The operation that failed.
         operation: &'static str,
     },
 }
@@ -46,12 +46,12 @@ pub enum CallError {
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No endpoint was configured.
-    #[error("no endpoint of the metadata service is configured")]
+    #[error("no metadata service endpoint is configured")]
     NoEndpoint,
     /// TLS cannot be set up.
     #[error("cannot set up TLS for the metadata service")]
     Tls(#[source] TlsError),
-    /// No leader gave a catalog in time.
+    /// No leader sent a catalog in time.
     #[error(transparent)]
     Call(CallError),
 }
@@ -59,21 +59,24 @@ pub enum ConnectError {
 /// [`crate::MetaClient::propose`] failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ProposeError {
-    /// The change is not valid for the catalog as it is. Nothing was changed.
+    /// The change is invalid for the current catalog. Nothing was changed.
     #[error(transparent)]
     Rejected(Rejection),
-    /// Too much happened since the first attempt to tell whether it was applied.
-    #[error("it cannot be told any more whether the catalog change was applied")]
+    /// Too many changes followed the first attempt to determine whether it was applied.
+    #[error("cannot determine whether the catalog change was applied; check before retrying")]
     OutcomeForgotten,
     /// The change was applied, but this process has not received it yet.
-    #[error("the catalog change made {epoch}, which has not arrived here within {waited_ms} ms")]
+    #[error(
+        "the catalog change was applied as epoch {epoch}, but this process did not receive it \
+         within {waited_ms} ms"
+    )]
     NotYetHere {
-        /// The epoch made.
+        /// The epoch that the change created.
         epoch: Epoch,
-        /// How long was waited.
+        /// Time waited, in milliseconds.
         waited_ms: u64,
     },
-    /// No answer.
+    /// The call to the service failed.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -81,10 +84,10 @@ pub enum ProposeError {
 /// [`crate::MetaClient::reserve`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReserveError {
-    /// The service will not give these numbers.
+    /// The service refused the reservation.
     #[error(transparent)]
     Refused(ReserveRefusal),
-    /// No answer.
+    /// The call to the service failed.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -92,10 +95,10 @@ pub enum ReserveError {
 /// [`crate::MetaClient::lease`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// The service will not give a lease.
+    /// The service refused the lease.
     #[error(transparent)]
     Refused(LeaseRefusal),
-    /// No answer.
+    /// The call to the service failed.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -103,10 +106,10 @@ pub enum LeaseError {
 /// [`crate::MetaClient::mark_fenced`] or [`crate::MetaClient::mark_swept`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MarkError {
-    /// The incarnation is not that far.
+    /// The incarnation is not in the required state.
     #[error(transparent)]
     Refused(MarkRefusal),
-    /// No answer.
+    /// The call to the service failed.
     #[error(transparent)]
     Call(#[from] CallError),
 }

@@ -1,44 +1,44 @@
-//! Frames: a 4-byte little-endian length, then a body. The length is checked before anything is
-//! allocated, and memory grows only with the bytes that really arrive.
+//! Message framing: a 4-byte little-endian length, then a body. The length is checked before any
+//! allocation, and buffers grow only as bytes arrive.
 //!
-//! The body is the message's 4-byte version and the message ([`crate::codec`]). With a peer of the
-//! first release it is the message alone.
+//! The body is a 4-byte version followed by the encoded message. With a peer that runs the first
+//! release, the version is omitted.
 
 use crate::codec::{CodecError, Encoded, Message};
 use bytes::{Buf, Bytes, BytesMut};
 use shardline_model::version::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The longest body, in bytes.
+/// Maximum size of a frame body, in bytes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// The longest encoded [`shardline_model::change::Change`], in bytes: several fit a frame.
+/// Maximum encoded size of a [`shardline_model::change::Change`], in bytes. Several fit a frame.
 pub const CHANGE_BYTES_MAX: usize = 4 << 20;
 
-/// The length of one part of a snapshot, in bytes.
+/// Size of one snapshot chunk, in bytes.
 pub const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
-/// The longest encoded catalog, in bytes.
+/// Maximum size of an encoded catalog, in bytes.
 pub const SNAPSHOT_BYTES_MAX: u64 = 512 << 20;
 
 const HEADER_BYTES: usize = 4;
 const VERSION_BYTES: usize = 4;
-/// Buffers above this are given back after a frame.
+/// The read buffer is freed after a frame larger than this, in bytes.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// Why a frame cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The body is longer than the cap.
-    #[error("a frame of {bytes} bytes is over the limit of {FRAME_BYTES_MAX}")]
+    /// The body exceeds the size limit.
+    #[error("a frame of {bytes} bytes exceeds the limit of {FRAME_BYTES_MAX} bytes")]
     TooLong {
-        /// Its length.
+        /// Size of the body, in bytes.
         bytes: usize,
     },
     /// The body is not the message that was expected.
     #[error(transparent)]
     Body(#[from] CodecError),
-    /// The message uses something that the peer does not have.
+    /// The message needs a cluster version that the peer does not support.
     #[error(
         "the message requires cluster version {required}, but the receiver supports only version \
          {supported}"
@@ -49,15 +49,15 @@ pub enum FrameError {
         /// The newest version that the peer supports.
         supported: ClusterVersion,
     },
-    /// The connection ended inside a frame.
-    #[error("the connection ended inside a frame")]
+    /// The connection closed in the middle of a frame.
+    #[error("the connection closed in the middle of a message")]
     Cut,
     /// The connection failed.
     #[error("the connection failed")]
     Io(#[source] std::io::Error),
 }
 
-/// Takes the next whole frame's body off the front of `buffer`. None: more bytes are needed.
+/// Removes the next frame from `buffer` and returns its body, or `None` if it is incomplete.
 pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     let Some(header) = buffer.first_chunk::<HEADER_BYTES>() else {
         return Ok(None);
@@ -102,7 +102,7 @@ pub fn decode<T: Message>(body: &[u8], peer: ClusterVersion) -> Result<T, FrameE
     Ok(T::decode(ClusterVersion(u32::from_le_bytes(*version)), message)?)
 }
 
-/// Frames over a byte stream.
+/// Reads and writes frames on a byte stream.
 #[derive(Debug)]
 pub struct FrameStream<S> {
     stream: S,
@@ -111,7 +111,7 @@ pub struct FrameStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
-    /// Frames over `stream`, whose other end supports versions up to `peer`.
+    /// Wraps `stream`, whose other end supports versions up to `peer`.
     pub fn new(stream: S, peer: ClusterVersion) -> Self {
         Self { stream, buffer: BytesMut::new(), peer }
     }
@@ -121,7 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         self.peer
     }
 
-    /// Reads one body; None at a clean end. Cancel-safe: what was read stays buffered.
+    /// Reads one body; `None` at a clean EOF. Cancel-safe: partial input stays buffered.
     pub async fn read(&mut self) -> Result<Option<Bytes>, FrameError> {
         loop {
             if let Some(body) = take(&mut self.buffer)? {
@@ -139,12 +139,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         }
     }
 
-    /// Reads one message; None at a clean end. Cancel-safe.
+    /// Reads one message; `None` at a clean EOF. Cancel-safe.
     pub async fn receive<T: Message>(&mut self) -> Result<Option<T>, FrameError> {
         self.read().await?.map(|body| decode(&body, self.peer)).transpose()
     }
 
-    /// Writes one message and flushes it. Not cancel-safe: the connection is lost then.
+    /// Writes and flushes one message. Not cancel-safe: cancelling breaks the connection.
     pub async fn send<T: Message>(&mut self, message: &T) -> Result<(), FrameError> {
         self.send_encoded(&message.encode()?).await
     }
@@ -156,7 +156,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     }
 }
 
-/// Fuzz entry: any bytes as a stream of frames, each decoded as every message from every peer.
+/// Fuzz target: splits `bytes` into frames and decodes each as every message type and version.
 pub fn fuzz(bytes: &[u8]) {
     let mut buffer = BytesMut::from(bytes);
     while let Ok(Some(body)) = take(&mut buffer) {

@@ -1,6 +1,6 @@
-//! A proxy's lease, held and renewed. Time is measured here by durations of this machine's
-//! monotonic clock only, counted from the moment a request was *sent*, so the holder's view
-//! of the end is never later than the service's.
+//! Acquires and renews a proxy's lease. Lease time is measured on the local monotonic clock from
+//! the moment a request was *sent*, so the holder never sees the lease expire later than the
+//! service does.
 
 use crate::{
     CallError, LeaseError, ProxyRegistration,
@@ -24,61 +24,60 @@ use tokio::{
     sync::{Notify, watch},
 };
 
-/// A renewal is tried this often within the lease's time.
+/// Number of renewal attempts per TTL.
 const RENEWALS_PER_TTL: u32 = 5;
-/// The shortest time between renewals that carry acknowledgements.
+/// Minimum interval between renewals that carry acknowledgements.
 const ACKNOWLEDGE_PAUSE: Duration = Duration::from_millis(5);
-/// The longest wait for the service when a lease is given back.
+/// Timeout for releasing a lease.
 const END_LIMIT: Duration = Duration::from_secs(2);
 
-/// A proxy id that belongs to this process as long as [`ProxyLease::valid`]. Dropping it
-/// gives the id back (in the background; [`ProxyLease::release`] waits for that).
+/// A lease on a proxy id, owned by this process while [`ProxyLease::valid`] is true. Dropping it
+/// releases the id in the background; [`ProxyLease::release`] also waits.
 pub struct ProxyLease {
     holding: Arc<Holding>,
-    /// Stops the renewing task.
+    /// Stops the renewal task.
     stop: Shutdown,
     released: watch::Receiver<bool>,
 }
 
-/// What the lease and its renewing task share.
 struct Holding {
     proxy: ProxyId,
     incarnation: Incarnation,
     instance: LeaseInstance,
     /// The origin of `valid_until_us`.
     origin: Instant,
-    /// Microseconds after `origin`.
+    /// Lease expiry, in microseconds after `origin`.
     valid_until_us: AtomicU64,
-    /// Set once: the service says the id is not ours, or we gave it back.
+    /// Set permanently when the lease is lost or released.
     ended: AtomicBool,
     acknowledged: AtomicU64,
     admits_by: AtomicU64,
     load: Mutex<ProxyLoad>,
-    /// There is something that the service does not know yet.
+    /// Triggers an early renewal when there is new state to report.
     news: Notify,
     lost: watch::Sender<bool>,
 }
 
 impl ProxyLease {
-    /// The id: unique in the cluster while the lease is valid.
+    /// Returns the proxy id, which is unique in the cluster while the lease is valid.
     #[inline]
     pub fn proxy_id(&self) -> ProxyId {
         self.holding.proxy
     }
 
-    /// The number of this life of the proxy; no other ever has it.
+    /// Returns the incarnation of this lease. Incarnations are never reused.
     #[inline]
     pub fn incarnation(&self) -> Incarnation {
         self.holding.incarnation
     }
 
-    /// Whether the id is certainly ours now. An atomic load and a clock read.
+    /// Whether the lease is certain to be held now. Costs an atomic load and a clock read.
     #[inline]
     pub fn valid(&self) -> bool {
         !self.remaining().is_zero()
     }
 
-    /// The same at a moment that was just read from the clock.
+    /// Like [`ProxyLease::valid`], for a caller that has just read the clock.
     #[inline]
     pub fn valid_at(&self, now: Instant) -> bool {
         let holding = &*self.holding;
@@ -89,47 +88,46 @@ impl ProxyLease {
         (now.saturating_duration_since(holding.origin).as_micros() as u64) < until
     }
 
-    /// How long the id is ours without another renewal; zero when it is not.
+    /// Returns the time until the lease expires unless renewed; zero if it is not held.
     #[inline]
     pub fn remaining(&self) -> Duration {
         self.holding.remaining()
     }
 
-    /// Waits until the lease has ended for good: time passed without a renewal, or the
-    /// service refused one. Then take a new lease. Cancel-safe.
+    /// Waits until the lease is permanently lost, because it expired or a renewal was refused. The
+    /// caller must then acquire a new lease. Cancel-safe.
     pub async fn lost(&self) {
         let mut lost = self.holding.lost.subscribe();
         // The sender lives in `self.holding`.
         let _ = lost.wait_for(|lost| *lost).await;
     }
 
-    /// Tells the service, at once, that this proxy uses no catalog older than `epoch` any
-    /// more. Never goes back.
+    /// Reports immediately that this proxy uses no catalog older than `epoch`. Monotonic.
     pub fn acknowledge(&self, epoch: Epoch) {
         if self.holding.acknowledged.fetch_max(epoch.0, Ordering::AcqRel) < epoch.0 {
             self.holding.news.notify_one();
         }
     }
 
-    /// Tells the service, at once, that every commit which this proxy admits from now on is
-    /// admitted by a catalog of `epoch` or a newer one. Never goes back.
+    /// Reports immediately that this proxy will admit commits only under a catalog of `epoch` or
+    /// newer. Monotonic.
     pub fn admits_by(&self, epoch: Epoch) {
         if self.holding.admits_by.fetch_max(epoch.0, Ordering::AcqRel) < epoch.0 {
             self.holding.news.notify_one();
         }
     }
 
-    /// Tells the service, at once, what the clients do and feel.
+    /// Reports client load and latency to the service immediately.
     pub fn report(&self, load: ProxyLoad) {
         *self.holding.load.lock() = load;
         self.holding.news.notify_one();
     }
 
-    /// Gives the id back: the lease is invalid at once, and the service is told within two
-    /// seconds or learns it when the time is over.
+    /// Releases the lease, which becomes invalid immediately. If the service cannot be notified
+    /// within 2 s, it lets the lease expire.
     pub async fn release(mut self) {
         self.stop.trigger();
-        // An error means that the task is gone, which is as good.
+        // An error means that the task has already exited.
         let _ = self.released.wait_for(|released| *released).await;
     }
 }
@@ -161,7 +159,7 @@ impl Holding {
     }
 }
 
-/// Asks for an id, starts its renewal, and waits for the catalog that the lease asks for.
+/// Acquires a lease, starts renewing it, and waits for the minimum epoch that it requires.
 pub(crate) async fn acquire(
     shared: &Arc<Shared>,
     tasks: &Tasks,
@@ -173,51 +171,50 @@ pub(crate) async fn acquire(
     if let Some(note) = shared.note.lock().as_mut()
         && let Err(error) = note.write(grant.proxy, grant.instance)
     {
-        tracing::warn!(%error, "the lease is not noted: if this process dies it lasts for its time");
+        tracing::warn!(%error, "cannot write the lease file; a crash will not end the lease early");
     }
     let lease = hold(shared, tasks, runtime, &grant);
     let waited = Instant::now();
     if shared.wait_for(grant.epoch, shared.caller.deadline()).await {
         return Ok(lease);
     }
-    // Dropping it gives it back.
+    // Dropping the lease releases it.
     Err(LeaseError::Call(CallError::Unavailable {
-        operation: "receive the catalog that a new lease asks for",
+        operation: "receive the catalog that the new lease requires",
         endpoints: shared.caller.endpoints(),
         waited_ms: waited.elapsed().as_millis() as u64,
         last: shared.watch_failure(),
     }))
 }
 
-/// Ends the lease of the process that was here before, which is dead.
+/// Ends the lease of the dead process that last held the lease file.
 async fn end_predecessor(shared: &Shared) {
     let known = shared.note.lock().as_mut().and_then(LeaseNote::read);
     let Some((proxy, instance)) = known else { return };
     let request = Request::EndLease { proxy, instance };
-    let ended = shared.caller.call_within("end a dead process's lease", &request, END_LIMIT).await;
+    let ended = shared.caller.call_within("end the predecessor's lease", &request, END_LIMIT).await;
     if let Err(error) = ended {
-        tracing::debug!(%error, %proxy, "the lease of the process before ends by its time");
+        tracing::debug!(%error, %proxy, "cannot end the previous process's lease; it will expire");
     }
 }
 
-/// What the service gave.
 struct Grant {
     proxy: ProxyId,
     incarnation: Incarnation,
     instance: LeaseInstance,
     epoch: Epoch,
     ttl: Duration,
-    /// When it was asked for first: time counts from there.
+    /// When the request was first sent; the TTL counts from here.
     sent: Instant,
 }
 
 async fn ask(shared: &Shared, registration: ProxyRegistration) -> Result<Grant, LeaseError> {
-    let operation = "take a proxy lease";
+    let operation = "acquire a proxy lease";
     let instance = random_instance();
     let request = Request::GrantLease { instance, registration };
     loop {
-        // The answer may be to an early attempt, so time counts from the first one. A grant
-        // that took most of its own time is asked for again: it is the same grant.
+        // The response may belong to an early attempt, so the TTL counts from the first. If 50% of
+        // the TTL has already passed, request again: the service returns the same grant.
         let sent = Instant::now();
         match shared.caller.call(operation, &request).await?.response {
             Response::LeaseGranted { proxy, incarnation, epoch, ttl_ms } => {
@@ -232,7 +229,7 @@ async fn ask(shared: &Shared, registration: ProxyRegistration) -> Result<Grant, 
     }
 }
 
-/// Starts the renewal.
+/// Starts the renewal task.
 fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) -> ProxyLease {
     let Grant { proxy, incarnation, instance, ttl, sent, .. } = *grant;
     let holding = Arc::new(Holding {
@@ -252,7 +249,7 @@ fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) ->
     let (done, released) = watch::channel(false);
     let renewal = Renewal { shared: shared.clone(), holding: holding.clone(), ttl };
     let until = stop.clone();
-    // Load on the caller's runtime must not hold renewals up.
+    // Load on the caller's runtime must not delay renewals.
     let _on_clients_runtime = runtime.enter();
     tasks.spawn(format!("lease of {proxy}"), Policy::Isolated, async move {
         renewal.run(until).await;
@@ -261,7 +258,6 @@ fn hold(shared: &Arc<Shared>, tasks: &Tasks, runtime: &Handle, grant: &Grant) ->
     ProxyLease { holding, stop, released }
 }
 
-/// The task that keeps a lease.
 struct Renewal {
     shared: Arc<Shared>,
     holding: Arc<Holding>,
@@ -277,9 +273,9 @@ impl Renewal {
         self.holding.end();
         let request =
             Request::EndLease { proxy: self.holding.proxy, instance: self.holding.instance };
-        let ended = self.shared.caller.call_within("give back a lease", &request, END_LIMIT).await;
+        let ended = self.shared.caller.call_within("release a lease", &request, END_LIMIT).await;
         if let Err(error) = ended {
-            tracing::debug!(%error, proxy = %self.holding.proxy, "the lease ends by its time");
+            tracing::debug!(%error, proxy = %self.holding.proxy, "cannot release the lease");
         }
     }
 
@@ -289,28 +285,28 @@ impl Renewal {
             self.pause().await;
             let remaining = self.holding.remaining();
             if remaining.is_zero() {
-                tracing::error!(proxy = %self.holding.proxy, "the lease ran out unrenewed");
+                tracing::error!(proxy = %self.holding.proxy, "the lease expired without renewal");
                 return;
             }
             match self.renew(remaining).await {
                 Ok(Ok(())) => {}
                 Ok(Err(refusal)) => {
-                    tracing::error!(%refusal, "the lease was refused");
+                    tracing::error!(%refusal, "the lease renewal was refused");
                     return;
                 }
                 Err(error) => {
                     let remaining_ms = self.holding.remaining().as_millis() as u64;
-                    tracing::warn!(%error, remaining_ms, "the lease is not renewed yet");
+                    tracing::warn!(%error, remaining_ms, "cannot renew the lease; retrying");
                 }
             }
         }
     }
 
-    /// Until a renewal is due: by time, or since there is something to say.
+    /// Waits until a renewal is due or there is new state to report.
     async fn pause(&self) {
         let due = tokio::time::Instant::now() + self.ttl / RENEWALS_PER_TTL;
         tokio::time::sleep(ACKNOWLEDGE_PAUSE).await;
-        // By time or by news, the renewal says all.
+        // Either way the renewal carries the complete state.
         let _ = tokio::time::timeout_at(due, self.holding.news.notified()).await;
     }
 

@@ -1,10 +1,10 @@
-//! The client of the metadata service: watches the catalog, proposes changes, reserves
-//! sequence numbers, holds leases. It also owns what the service and its clients say to
-//! each other (messages, framing, transport, TLS), since the service depends on it.
+//! Client of the metadata service: watches the catalog, proposes changes, reserves sequence values
+//! and holds leases. It also defines the protocol (messages, framing, transport, TLS), because the
+//! service depends on this crate.
 //!
-//! A process that has connected keeps its last catalog when the service is unreachable:
-//! [`MetaClient::catalog`] never waits and never fails. What needs the service waits for
-//! a bounded time and fails with an error that names the operation and the endpoints.
+//! A connected process keeps its last catalog while the service is unreachable:
+//! [`MetaClient::catalog`] never blocks or fails. Calls that need the service time out with an
+//! error that names the operation and the endpoints.
 
 mod caller;
 mod client;

@@ -1,6 +1,6 @@
-//! What a process notes of its lease in a file that it keeps locked. Who gets the lock knows that the process before it
-//! is dead, and may end its lease at once: nobody has to wait for its time. The note counts until the machine is started
-//! anew: then it may be a copy, on the disk of another one.
+//! The lease file, where a process records its lease while holding a file lock. Acquiring the lock
+//! proves that the previous process is dead, so its lease can be ended without waiting for expiry.
+//! The record is ignored after a reboot, because the file could be a copy on another machine.
 
 use crate::rpc::LeaseInstance;
 use shardline_model::id::ProxyId;
@@ -11,19 +11,19 @@ use std::{
     path::Path,
 };
 
-/// A note is no longer.
+/// Maximum size of the record, in bytes.
 const BYTES_MAX: u64 = 200;
-/// Another one each time that the machine is started.
+/// Contains an id that changes at every boot.
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The file, locked as long as this value is there.
+/// The lease file, locked for the lifetime of this value.
 pub(crate) struct LeaseNote(File);
 
 impl LeaseNote {
-    /// Opens the file, or makes it.
+    /// Opens or creates the file and locks it.
     ///
     /// # Errors
-    /// Another process has it, or the disk's.
+    /// Another process holds the lock, or an I/O error occurs.
     pub(crate) fn take(path: &Path) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -32,7 +32,7 @@ impl LeaseNote {
         Ok(Self(file))
     }
 
-    /// The last lease that was noted.
+    /// Returns the last lease recorded since boot, if any.
     pub(crate) fn read(&mut self) -> Option<(ProxyId, LeaseInstance)> {
         let mut text = String::new();
         self.0.rewind().ok()?;
@@ -43,7 +43,7 @@ impl LeaseNote {
         is_of_now.then_some((ProxyId(proxy.parse().ok()?), LeaseInstance(instance.parse().ok()?)))
     }
 
-    /// Notes a lease in place of the one before.
+    /// Records a lease, replacing the previous one.
     pub(crate) fn write(&mut self, proxy: ProxyId, instance: LeaseInstance) -> io::Result<()> {
         let boot = std::fs::read_to_string(BOOT)?;
         self.0.set_len(0)?;

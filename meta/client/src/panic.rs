@@ -12,14 +12,14 @@ pub const PANIC_NAME: &str = "last";
 /// The last panic in any proxy's process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedPanic {
-    /// When it was reported, in seconds since 1970.
+    /// When it was reported, in Unix seconds.
     pub unix_s: u64,
     /// The proxy, the task and the message.
     pub description: String,
 }
 
 impl ReportedPanic {
-    /// Reads it from the catalog.
+    /// Reads the last reported panic from the catalog.
     pub fn last(catalog: &Catalog) -> Option<Self> {
         serde_json::from_str(&catalog.records.get(PANIC_KIND)?.get(PANIC_NAME)?.text).ok()
     }

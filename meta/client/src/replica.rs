@@ -1,43 +1,42 @@
-//! The pure part of watching: a catalog that follows a stream of events. No I/O.
+//! Maintains a local copy of the catalog from a stream of watch events. No I/O.
 
 use crate::{codec::Message, frame, rpc::WatchEvent};
 use shardline_model::{catalog::Catalog, id::Epoch, version::ClusterVersion};
 use std::sync::Arc;
 
-/// A catalog that follows the service's.
 #[derive(Debug, Default)]
 pub(crate) struct Replica {
     catalog: Option<Arc<Catalog>>,
-    /// The parts of a snapshot that have arrived.
+    /// Snapshot chunks received so far.
     parts: Vec<u8>,
 }
 
-/// What an event did.
+/// The effect of one watch event.
 #[derive(Debug)]
 pub(crate) enum Step {
-    /// There is a new catalog.
+    /// The event produced a new catalog.
     Advanced(Arc<Catalog>),
-    /// Nothing to see.
+    /// The catalog is unchanged.
     Unchanged,
-    /// The stream is over; its sender names the leader if it knows it.
+    /// The stream has ended. Holds the leader's address, if known.
     Moved(Option<String>),
 }
 
-/// The stream does not continue what is here: a snapshot must be asked for.
+/// The stream does not continue from the local catalog, so a snapshot is required.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Gap {
-    #[error("the change to {got} does not follow {have:?}")]
+    #[error("received epoch {got}, which does not follow the local epoch {have:?}")]
     Epoch { have: Option<Epoch>, got: Epoch },
-    #[error("the change to {epoch} does not apply here: {reason}")]
+    #[error("cannot apply the change for epoch {epoch} to the local catalog: {reason}")]
     Change { epoch: Epoch, reason: String },
-    #[error("a snapshot of {bytes} bytes is over the limit")]
+    #[error("a catalog snapshot of {bytes} bytes exceeds the size limit")]
     TooLong { bytes: u64 },
-    #[error("the snapshot cannot be decoded: {reason}")]
+    #[error("cannot decode the catalog snapshot: {reason}")]
     Undecodable { reason: String },
 }
 
 impl Replica {
-    /// The epoch that the stream should continue from.
+    /// Returns the epoch to resume from; `None` if a snapshot is required.
     pub(crate) fn epoch(&self) -> Option<Epoch> {
         self.catalog.as_ref().map(|catalog| catalog.epoch)
     }
@@ -47,12 +46,12 @@ impl Replica {
         *self = Self::default();
     }
 
-    /// A new stream starts: parts of an older one's snapshot are void.
+    /// Discards any partial snapshot when a new stream starts.
     pub(crate) fn restart(&mut self) {
         self.parts = Vec::new();
     }
 
-    /// Takes one event.
+    /// Applies one event.
     pub(crate) fn step(&mut self, event: WatchEvent) -> Result<Step, Gap> {
         match event {
             WatchEvent::Snapshot { part, remaining_bytes, version } => {

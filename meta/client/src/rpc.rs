@@ -1,5 +1,4 @@
-//! What clients and the metadata service say to each other. [`crate::codec`] encodes it;
-//! framing and caps are in [`crate::frame`].
+//! Messages between clients and the metadata service.
 
 use serde::{Deserialize, Serialize};
 use shardline_model::{
@@ -10,26 +9,26 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-/// The most sequence numbers that one reservation gives.
+/// Maximum number of sequence values in one reservation.
 pub const RESERVE_COUNT_MAX: u64 = 1 << 32;
 
-/// Proxy ids are `1..=PROXY_ID_MAX`: ten bits, so that 22 bits of a 32-bit connection id
-/// are left for the proxy's own count.
+/// Proxy ids are `1..=PROXY_ID_MAX`. They take 10 bits of a 32-bit connection id, which leaves 22
+/// bits for the proxy's own counter.
 pub const PROXY_ID_MAX: u32 = 1_023;
 
-/// The most incarnations that may be alive or not swept: a day of a proxy that loses its
-/// lease every ten seconds. Beyond it no lease is given.
+/// Maximum number of live or unswept incarnations; no lease is granted beyond it. This covers one
+/// day of a proxy that loses its lease every 10 s.
 pub const INCARNATIONS_MAX: usize = 10_000;
 
-/// The longest text in a [`ProxyRegistration`], in bytes.
+/// Maximum length of each string in a [`ProxyRegistration`], in bytes.
 pub const REGISTRATION_TEXT_BYTES_MAX: usize = 255;
 
-/// Names one change over all of its retries.
+/// Identifies one change across all its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// Random, drawn once by each client process.
+    /// Random id, generated once per client process.
     pub client: u64,
-    /// Counts the client's changes.
+    /// Sequence number of the change within the client.
     pub number: u64,
 }
 
@@ -39,230 +38,229 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// Names one holder of one lease: random, so that two holders never share it and a
-/// repeated grant is recognised.
+/// Identifies one lease holder. It is random, so it is unique per holder and lets the service
+/// recognize a retried grant request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LeaseInstance(pub u128);
 
-/// Who asks for a lease.
+/// Describes the proxy that requests a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyRegistration {
-    /// Where the proxy listens, for people: `10.0.0.7:3306`.
+    /// The proxy's listen address, for display: `10.0.0.7:3306`.
     pub address: String,
     /// The proxy's software version.
     pub version: String,
 }
 
-/// What the clients of a proxy do and feel. Microseconds are 0 where there was no statement.
+/// Client load and latency of a proxy. Latencies are 0 if no statement ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyLoad {
-    /// Sessions.
+    /// Number of client sessions.
     pub sessions: u32,
     /// Statements in the last second.
     pub statements: u32,
-    /// Those that failed.
+    /// Failed statements in the last second.
     pub errors: u32,
-    /// Of a hundred statements of the last second all but one took no longer, in microseconds.
+    /// 99th percentile statement latency in the last second, in microseconds.
     pub p99_us: u32,
-    /// The median of this over the last seconds, in microseconds.
+    /// Median of `p99_us` over the last few seconds, in microseconds.
     pub usual_p99_us: u32,
 }
 
-/// What a client asks. Every request may be repeated: a repeated one has no second effect
-/// (at worst a reserved range is left unused).
+/// A client request. Every request is safe to retry; at worst a reserved range goes unused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
     /// Apply a change to the catalog.
     Propose {
-        /// The change's name over all retries.
+        /// Identifies the change across retries.
         request: RequestId,
-        /// An epoch that the catalog had reached before the first attempt. Lets the service
-        /// tell a new request from one that it applied and has since forgotten.
+        /// An epoch that the catalog had reached before the first attempt. It lets the service
+        /// distinguish a new request from one that it applied and has since forgotten.
         base: Epoch,
-        /// The change.
+        /// The change to apply.
         change: Arc<Change>,
     },
-    /// Reserve sequence numbers of a table.
+    /// Reserve values of a table's sequence.
     Reserve {
-        /// The table.
+        /// The table that owns the sequence.
         table: TableId,
-        /// How many; 0 only moves the sequence.
+        /// Number of values; 0 only advances the sequence.
         count: u64,
-        /// The smallest number that may still be given.
+        /// Lower bound for the reserved values, if any.
         at_least: Option<u64>,
     },
-    /// Give a proxy id to a new holder.
+    /// Grant a proxy id to a new holder.
     GrantLease {
-        /// The holder.
+        /// The lease holder.
         instance: LeaseInstance,
-        /// Who it is.
+        /// The proxy's address and version.
         registration: ProxyRegistration,
     },
-    /// Keep a proxy id.
+    /// Renew the lease on a proxy id.
     RenewLease {
-        /// The id held.
+        /// The leased id.
         proxy: ProxyId,
-        /// The holder.
+        /// The lease holder.
         instance: LeaseInstance,
         /// The oldest epoch that the proxy may still be using.
         acknowledged: Epoch,
-        /// The oldest epoch by which the proxy may still admit commits.
+        /// The oldest epoch under which the proxy may still admit commits.
         admits_by: Epoch,
-        /// What its clients do and feel.
+        /// The proxy's client load and latency.
         load: ProxyLoad,
     },
-    /// Give a proxy id back.
+    /// Release the lease on a proxy id.
     EndLease {
-        /// The id held.
+        /// The leased id.
         proxy: ProxyId,
-        /// The holder.
+        /// The lease holder.
         instance: LeaseInstance,
     },
-    /// The state of the service, as the asked node sees it. Any node answers.
+    /// Get the receiving node's view of the service status. Any node responds.
     ClusterStatus,
-    /// An ended incarnation is fenced on every shard.
+    /// Record that an ended incarnation is fenced on every shard.
     MarkFenced {
-        /// Which.
+        /// The fenced incarnation.
         incarnation: Incarnation,
-        /// When, in seconds since 1970 by the asker's clock: says how long its outcomes are
-        /// kept, nothing else.
+        /// Unix time in seconds, by the caller's clock. Used only to determine how long the
+        /// incarnation's transaction outcomes are retained.
         at_unix_s: u64,
     },
-    /// Nothing is left of a fenced incarnation.
+    /// Record that a fenced incarnation has been fully cleaned up.
     MarkSwept {
-        /// Which.
+        /// The swept incarnation.
         incarnation: Incarnation,
     },
     /// Turn the connection into a stream of [`WatchEvent`]s.
     Watch {
-        /// The epoch that the client has; None asks for a snapshot.
+        /// The client's current epoch; `None` requests a snapshot.
         from: Option<Epoch>,
     },
-    /// Let a node that runs follow the log, without a vote.
+    /// Add a running node as a learner (non-voting member).
     AddNode {
-        /// Its number, which no other node ever had.
+        /// The node id, which must never have been used by another node.
         id: u64,
-        /// Where the others and the clients reach it, `HOST:PORT`.
+        /// The `HOST:PORT` at which other nodes and clients reach the node.
         address: String,
     },
-    /// Say which nodes vote. Each has the log already; all others leave the service.
+    /// Set the voting nodes, which must have caught up. All other nodes are removed.
     SetVoters {
-        /// Their numbers: 1, 3 or 5.
+        /// The ids of the 1, 3 or 5 voters.
         ids: BTreeSet<u64>,
     },
-    /// Begin with a catalog of another service, as it was. Only a service without one takes it.
+    /// Bootstrap with another service's catalog. Only a service with no catalog accepts it.
     Plant {
-        /// The catalog.
+        /// The catalog to install unchanged.
         catalog: Arc<Catalog>,
-        /// The lives of proxies that may have left something on the shards.
+        /// Incarnations that may have left state on the shards.
         ended: BTreeSet<Incarnation>,
     },
 }
 
-/// What the service answers (to everything but [`Request::Watch`]).
+/// The response to any request except [`Request::Watch`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Response {
     /// The change was applied, now or by an earlier attempt.
     Applied {
-        /// The epoch that it made.
+        /// The epoch that the change created.
         epoch: Epoch,
-        /// What it gave out.
+        /// The ids that the change assigned.
         applied: Applied,
     },
     /// The change is not valid; nothing was changed.
     Rejected(Rejection),
-    /// The request's base epoch is so old that the service cannot tell whether the request
-    /// was applied before. Nothing was changed by this attempt.
+    /// The base epoch is too old for the service to determine whether the request was already
+    /// applied. This attempt changed nothing.
     Forgotten {
-        /// The catalog's epoch.
+        /// The current catalog epoch.
         epoch: Epoch,
     },
-    /// Sequence numbers `first..end` belong to the asker.
+    /// Sequence values `first..end` are reserved for the caller.
     Reserved {
-        /// The first.
+        /// The first reserved value.
         first: u64,
-        /// One past the last.
+        /// One past the last reserved value.
         end: u64,
     },
-    /// No sequence numbers were reserved.
+    /// The reservation was refused.
     ReserveRefused(ReserveRefusal),
-    /// A new lease, or the same one again.
+    /// The lease was granted. A retried request returns the same lease.
     LeaseGranted {
-        /// The id.
+        /// The leased id.
         proxy: ProxyId,
-        /// This life of the proxy.
+        /// The incarnation assigned to this lease.
         incarnation: Incarnation,
-        /// The holder may not serve by an older catalog: guards that rose before there was
-        /// this lease did not wait for it.
+        /// Minimum catalog epoch that the holder may serve with: guards raised before this lease
+        /// existed did not wait for its acknowledgement.
         epoch: Epoch,
-        /// How long from the moment the asker sent the request, in milliseconds.
+        /// Lease duration from when the request was sent, in milliseconds.
         ttl_ms: u64,
     },
-    /// The proxy id is the asker's for `ttl_ms` from the moment it sent the request.
+    /// The lease was renewed for `ttl_ms`, counted from when the request was sent.
     LeaseHeld {
-        /// The id.
+        /// The leased id.
         proxy: ProxyId,
-        /// How long, in milliseconds.
+        /// Lease duration, in milliseconds.
         ttl_ms: u64,
     },
-    /// The lease is over.
+    /// The lease has ended.
     LeaseEnded,
-    /// No lease was given.
+    /// The lease was not granted or renewed.
     LeaseRefused(LeaseRefusal),
     /// The incarnation is marked, now or by an earlier attempt.
     Marked,
-    /// It is not.
+    /// The incarnation was not marked.
     MarkRefused(MarkRefusal),
-    /// The state of the service.
+    /// The service status.
     Status(Box<ClusterStatus>),
-    /// Ask the leader instead.
+    /// This node is not the leader; send the request there.
     NotLeader {
-        /// Its address, when known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
-    /// Try again later, here or elsewhere: the outcome of the request is unknown.
+    /// The outcome is unknown; retry later on any node.
     Unavailable {
-        /// Why.
+        /// Why the request could not be completed.
         reason: String,
     },
-    /// The request breaks a limit or cannot be read; repeating it is useless.
+    /// The request exceeds a limit or is malformed; retrying will not help.
     Refused {
-        /// Why.
+        /// The reason for the refusal.
         reason: String,
     },
-    /// The nodes of the service are as was asked.
+    /// The membership matches the request.
     NodesChanged,
-    /// The service has the planted catalog.
+    /// The service has installed the bootstrap catalog.
     Planted {
-        /// Its epoch.
+        /// The epoch of that catalog.
         epoch: Epoch,
     },
 }
 
-/// Why a change of the catalog is not valid: a [`ChangeError`] that has travelled.
+/// A rejected catalog change: the wire form of a [`ChangeError`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{reason}")]
 pub struct Rejection {
-    /// What kind of reason, for programs.
+    /// The machine-readable category.
     pub kind: RejectionKind,
-    /// The whole reason, for people.
+    /// The full human-readable message.
     pub reason: String,
 }
 
 /// The kinds of [`Rejection`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RejectionKind {
-    /// Something of that name exists.
+    /// An object with that name already exists.
     Exists,
-    /// Nothing of that name exists.
+    /// No object with that name exists.
     Unknown,
-    /// There is no shard yet, or the shard still has something.
+    /// A required shard or replica is missing, or a shard's state forbids the change.
     Shard,
-    /// More than a limit allows.
+    /// A limit would be exceeded.
     TooMany,
-    /// The change contradicts itself or the rules of sharding.
+    /// The change is inconsistent or violates the sharding rules.
     Invalid,
-    /// What was to be changed is not any more what the asker saw: somebody was faster.
+    /// A compare-and-set failed, or a concurrent operation conflicts with the change.
     Moved,
 }
 
@@ -312,204 +310,203 @@ impl From<&ChangeError> for Rejection {
     }
 }
 
-/// Why no sequence numbers were reserved.
+/// Why a sequence reservation was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ReserveRefusal {
-    /// The catalog never had this table.
+    /// The catalog has never had a table with this id.
     #[error("table {table} is not in the catalog")]
     UnknownTable {
-        /// The table.
+        /// The requested table.
         table: TableId,
     },
-    /// Too many at once.
-    #[error("{count} sequence numbers at once are over the limit of {RESERVE_COUNT_MAX}")]
+    /// The request exceeds [`RESERVE_COUNT_MAX`].
+    #[error("cannot reserve {count} AUTO_INCREMENT values; the limit is {RESERVE_COUNT_MAX}")]
     TooMany {
-        /// How many were asked for.
+        /// The requested number of values.
         count: u64,
     },
-    /// The sequence of 64-bit numbers is used up.
-    #[error("the sequence of table {table} is exhausted at {next}")]
+    /// The 64-bit sequence is exhausted.
+    #[error("the AUTO_INCREMENT sequence of table {table} is exhausted at {next}")]
     Exhausted {
-        /// The table.
+        /// The table that owns the sequence.
         table: TableId,
-        /// The next number that it would give.
+        /// The next value of the sequence.
         next: u64,
     },
 }
 
-/// Why no lease was given.
+/// Why a lease was not granted or renewed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum LeaseRefusal {
-    /// The id is not (any more) this holder's.
-    #[error("lease of {proxy} has ended")]
+    /// The caller does not hold the lease on this id.
+    #[error("the lease of proxy {proxy} has ended")]
     NotHeld {
-        /// The id.
+        /// The requested proxy id.
         proxy: ProxyId,
     },
-    /// Every id is held.
-    #[error("all {PROXY_ID_MAX} proxy ids are held")]
+    /// Every proxy id is leased.
+    #[error("all {PROXY_ID_MAX} proxy ids are in use")]
     Full,
-    /// A text of the registration is too long.
-    #[error("a text of the registration is over {REGISTRATION_TEXT_BYTES_MAX} bytes")]
+    /// The registered address or version is too long.
+    #[error("the proxy's address or version is longer than {REGISTRATION_TEXT_BYTES_MAX} bytes")]
     RegistrationTooLong,
-    /// Too many former lives of proxies wait to be fenced or swept.
+    /// Too many ended incarnations are waiting to be fenced or swept.
     #[error(
-        "{INCARNATIONS_MAX} incarnations of proxies are alive or not swept yet; a proxy sweeps \
-         an ended one a day after it has cut it off from every shard, so see whether all \
-         shards are up, and why proxies lose their leases"
+        "{INCARNATIONS_MAX} proxy incarnations are live or awaiting cleanup, which runs one day \
+         after an ended incarnation is fenced on every shard; check that all shards are up, and \
+         why proxies lose their leases"
     )]
     TooManyIncarnations,
 }
 
-/// Why an incarnation is not marked.
+/// Why an incarnation cannot be marked as fenced or swept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MarkRefusal {
-    /// Its lease is not over.
+    /// The incarnation still holds its lease.
     #[error("incarnation {incarnation} still holds its lease")]
     Live {
-        /// Which.
+        /// The requested incarnation.
         incarnation: Incarnation,
     },
-    /// It is not fenced.
+    /// The incarnation must be fenced first.
     #[error("incarnation {incarnation} is not fenced yet")]
     NotFenced {
-        /// Which.
+        /// The requested incarnation.
         incarnation: Incarnation,
     },
-    /// There never was one of this number.
-    #[error("there was no incarnation {incarnation}")]
+    /// This incarnation number was never issued.
+    #[error("unknown incarnation {incarnation}")]
     Unknown {
-        /// Which.
+        /// The requested incarnation.
         incarnation: Incarnation,
     },
 }
 
-/// One element of the catalog stream.
+/// An event in the catalog stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WatchEvent {
-    /// A part of an encoded [`shardline_model::catalog::Catalog`]; the catalog is whole when
-    /// nothing remains. It replaces what the client has.
+    /// A chunk of an encoded [`shardline_model::catalog::Catalog`]. When `remaining_bytes` is 0,
+    /// the catalog is complete and replaces the client's.
     Snapshot {
-        /// The bytes.
+        /// The bytes of this chunk.
         part: Vec<u8>,
-        /// How many bytes follow in later parts.
+        /// Number of bytes in the remaining chunks.
         remaining_bytes: u64,
         /// The version in which the catalog is encoded.
         #[serde(default, with = "Since::<2>")]
         version: ClusterVersion,
     },
-    /// The change that made this epoch from the one before it.
+    /// The change that leads from the previous epoch to `epoch`.
     Change {
-        /// The epoch made.
+        /// The epoch that the change created.
         epoch: Epoch,
-        /// The change.
+        /// The change to apply.
         change: Arc<Change>,
     },
-    /// Nothing new; the node is still the leader.
+    /// Heartbeat: there are no new changes, and the node is still the leader.
     Alive {
-        /// Its epoch.
+        /// The leader's current epoch.
         epoch: Epoch,
     },
     /// The stream ends: this node is not the leader or cannot prove it.
     Moved {
-        /// The leader's address, when known.
+        /// The leader's address, if known.
         leader: Option<String>,
     },
 }
 
-/// A node's part in the Raft cluster.
+/// A node's role in the Raft cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeRole {
-    /// Takes changes.
+    /// Accepts changes.
     Leader,
-    /// Votes and follows.
+    /// Replicates the log and votes.
     Follower,
-    /// Follows without a vote.
+    /// Replicates the log but does not vote.
     Learner,
 }
 
-/// One node of the metadata service.
+/// Status of one metadata node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node id.
     pub id: u64,
-    /// Where it listens.
+    /// The node's `HOST:PORT`.
     pub address: String,
-    /// Its part.
+    /// The node's Raft role.
     pub role: NodeRole,
-    /// The last log index known to be on it; None when the answering node cannot tell.
+    /// Last log index replicated to the node; `None` if the responding node does not know.
     pub matched_index: Option<u64>,
 }
 
-/// One lease.
+/// Status of one proxy lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseStatus {
     /// The proxy id.
     pub proxy: ProxyId,
-    /// This life of it.
+    /// The incarnation that holds the lease.
     pub incarnation: Incarnation,
-    /// Who holds it.
+    /// The holder's address and version.
     pub registration: ProxyRegistration,
-    /// The epoch acknowledged by the last renewal; None when the answering node has seen none.
+    /// Epoch acknowledged in the last renewal; `None` if the responding node received none.
     pub acknowledged: Option<Epoch>,
-    /// Every commit that the proxy admits from now on is admitted by a catalog of this epoch or a
-    /// newer one; None as above.
+    /// Minimum epoch under which the proxy admits new commits; `None` without a renewal.
     pub admits_by: Option<Epoch>,
-    /// Milliseconds since the last renewal; None when the answering node has seen none.
+    /// Milliseconds since the last renewal; `None` if the responding node received none.
     pub renewed_ms_ago: Option<u64>,
-    /// What its clients did and felt at the last renewal; None as above.
+    /// Client load at the last renewal; `None` if the responding node received none.
     pub load: Option<ProxyLoad>,
 }
 
-/// What became of an incarnation. A swept one is not listed any more.
+/// Lifecycle state of an incarnation. Swept incarnations are not listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IncarnationState {
-    /// It holds the lease of this id.
+    /// Holds the lease on this proxy id.
     Live(ProxyId),
-    /// Its lease is over, and shards may still take what it sent.
+    /// The lease has ended, but shards may still execute statements that it sent.
     Ended,
-    /// No shard takes anything from it any more; its outcomes can still be asked for.
+    /// No shard accepts its statements. Its transaction outcomes can still be queried.
     Fenced {
-        /// Since when, in seconds since 1970 by the clock of whoever fenced it.
+        /// Unix time of fencing in seconds, by the clock of the process that fenced it.
         at_unix_s: u64,
     },
 }
 
-/// One incarnation.
+/// Status of one incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncarnationStatus {
-    /// Its number.
+    /// The incarnation number.
     pub incarnation: Incarnation,
-    /// What became of it.
+    /// The lifecycle state.
     pub state: IncarnationState,
 }
 
-/// The state of the metadata service as one node sees it.
+/// One node's view of the metadata service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// The node that answers.
+    /// The id of the responding node.
     pub answered_by: u64,
-    /// The leader, when known.
+    /// The leader's id, if known.
     pub leader: Option<u64>,
     /// The Raft term.
     pub term: u64,
     /// The members, by id.
     pub nodes: Vec<NodeStatus>,
-    /// The last log index on the answering node.
+    /// The last log index on the responding node.
     pub last_log_index: Option<u64>,
-    /// The last log index applied there.
+    /// The last log index that the responding node has applied.
     pub applied_index: Option<u64>,
-    /// The last log index in its snapshot.
+    /// The last log index in the responding node's snapshot.
     pub snapshot_index: Option<u64>,
-    /// The last log index purged there.
+    /// The last log index that the responding node has purged.
     pub purged_index: Option<u64>,
-    /// The catalog's epoch there.
+    /// The catalog epoch on the responding node.
     pub epoch: Epoch,
     /// Leases by proxy id.
     pub leases: Vec<LeaseStatus>,
     /// Incarnations that are not swept, by number; at most [`INCARNATIONS_MAX`].
     pub incarnations: Vec<IncarnationStatus>,
-    /// Whether the answering node leads, as a majority confirmed after the question arrived.
-    /// Then epoch, leases and incarnations are not older than the question.
+    /// Whether a majority confirmed the responding node as leader after the request arrived. If so,
+    /// `epoch`, `leases` and `incarnations` are at least as recent as the request.
     pub confirmed: bool,
 }

@@ -1,5 +1,5 @@
-//! Mutual TLS from PEM files, for both sides of the service's port. Whoever shows a
-//! certificate of the configured authority is trusted as a node or a client.
+//! Mutual TLS from PEM files, for clients and nodes. Any peer that presents a certificate signed by
+//! the configured CA is trusted as a node or a client.
 
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig, crypto::CryptoProvider,
@@ -15,10 +15,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 /// The PEM files of one process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Certificates of the authority that both sides' certificates must be signed by.
+    /// CA certificates that must have signed both sides' certificates.
     pub authority: PathBuf,
-    /// This process's certificate chain, its own first. Nodes need their host name or IP
-    /// address in it.
+    /// This process's certificate chain, leaf first. A node's certificate must contain its host
+    /// name or IP address.
     pub certificate: PathBuf,
     /// The private key of the first certificate.
     pub key: PathBuf,
@@ -30,42 +30,42 @@ pub enum TlsError {
     /// A file is missing or not PEM.
     #[error("cannot read {what} from {}", path.display())]
     File {
-        /// What it should hold.
+        /// What the file should contain.
         what: &'static str,
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: pem::Error,
     },
-    /// A file holds no certificate.
-    #[error("there is no certificate in {}", path.display())]
+    /// A file contains no certificate.
+    #[error("no certificate found in {}", path.display())]
     Empty {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
     },
-    /// Certificates and key do not fit together or are not acceptable.
+    /// The certificate and key do not match or are invalid.
     #[error("cannot use the certificate {} with its key", path.display())]
     Unusable {
-        /// The certificate's file.
+        /// The path of the certificate file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: rustls::Error,
     },
-    /// The authority's certificates are not acceptable.
-    #[error("cannot use the authority {}", path.display())]
+    /// The CA certificates are invalid.
+    #[error("cannot use the CA certificates in {}", path.display())]
     Authority {
-        /// The authority's file.
+        /// The path of the CA file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: VerifierBuilderError,
     },
 }
 
 impl TlsFiles {
-    /// The connecting side.
+    /// Builds the client-side TLS connector.
     pub fn connector(&self) -> Result<TlsConnector, TlsError> {
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -76,7 +76,7 @@ impl TlsFiles {
         Ok(TlsConnector::from(Arc::new(config)))
     }
 
-    /// The listening side; a client without a certificate is turned away.
+    /// Builds the server-side TLS acceptor, which rejects clients without a certificate.
     pub fn acceptor(&self) -> Result<TlsAcceptor, TlsError> {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(self.roots()?), provider())
@@ -93,7 +93,7 @@ impl TlsFiles {
 
     fn roots(&self) -> Result<RootCertStore, TlsError> {
         let mut roots = RootCertStore::empty();
-        for certificate in certificates(&self.authority, "the authority's certificates")? {
+        for certificate in certificates(&self.authority, "the CA certificates")? {
             roots
                 .add(certificate)
                 .map_err(|source| TlsError::Unusable { path: self.authority.clone(), source })?;

@@ -1,12 +1,12 @@
-//! Connections of the service's one port: TCP, TLS when configured, a handshake, then frames.
+//! Connections to the service's single port: TCP, optional TLS, a handshake, then frames.
 //!
-//! | protocol | the client sends                         | the node answers                     |
-//! |----------|------------------------------------------|--------------------------------------|
-//! | 1        | `SLMETA`, 1, channel                     | nothing                              |
-//! | 2        | `SLMETA`, 2, channel, its newest version | its newest version, the cluster's    |
+//! | protocol | client sends                             | node responds                     |
+//! |----------|------------------------------------------|-----------------------------------|
+//! | 1        | `SLMETA`, 1, channel                     | nothing                           |
+//! | 2        | `SLMETA`, 2, channel, its newest version | its newest version, the cluster's |
 //!
-//! Versions are cluster versions, 4 bytes little-endian. A node of the first release closes a
-//! connection of protocol 2; the client then connects again with protocol 1.
+//! Versions are cluster versions, 4 bytes little-endian. A node that runs the first release closes
+//! a protocol 2 connection; the client then reconnects with protocol 1.
 
 use crate::frame::FrameStream;
 use rustls_pki_types::ServerName;
@@ -18,67 +18,67 @@ use tokio::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-/// The first bytes of a connection, before the protocol's number and the [`Channel`]'s.
+/// The first bytes of a connection, followed by the protocol and [`Channel`] numbers.
 const MAGIC: [u8; 6] = *b"SLMETA";
 const UNVERSIONED_PROTOCOL: u8 = 1;
 const PROTOCOL: u8 = 2;
 
-/// What a connection carries.
+/// The kind of traffic on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// [`crate::rpc`]: requests of clients.
+    /// Client requests.
     Client,
     /// Raft messages between nodes, which the service defines.
     Raft,
 }
 
-/// TCP or TLS.
+/// A TCP or TLS byte stream.
 pub trait Transport: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Transport for T {}
 
-/// Frames over TCP or TLS.
+/// A framed TCP or TLS connection.
 pub type Frames = FrameStream<Box<dyn Transport>>;
 
-/// Why there is no connection.
+/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
     /// The TCP connection or the TLS handshake failed.
     #[error("cannot connect to {endpoint}")]
     Connect {
-        /// Where to.
+        /// The target `HOST:PORT`.
         endpoint: String,
-        /// What went wrong.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
-    /// It took too long.
+    /// Connecting timed out.
     #[error("cannot connect to {endpoint} within {limit_ms} ms")]
     Timeout {
-        /// Where to.
+        /// The target `HOST:PORT`.
         endpoint: String,
-        /// The limit.
+        /// The timeout, in milliseconds.
         limit_ms: u64,
     },
     /// The host part of an endpoint is neither a DNS name nor an IP address.
-    #[error("{endpoint} is not HOST:PORT with a host that TLS can verify")]
+    #[error("invalid endpoint {endpoint}: TLS requires HOST:PORT with a DNS name or IP address")]
     Name {
-        /// The endpoint.
+        /// The invalid endpoint.
         endpoint: String,
     },
     /// The cluster or the peer is newer than this build.
     #[error(transparent)]
     Newer(#[from] NewerFormat),
-    /// The peer's first bytes are not ours, or the TLS handshake failed.
+    /// The TLS or protocol handshake of an incoming connection failed.
     #[error("cannot accept a connection from {peer}: {reason}")]
     Accept {
-        /// The peer.
+        /// The peer's address.
         peer: String,
-        /// What went wrong.
+        /// Why the handshake failed.
         reason: String,
     },
 }
 
-/// Connects to `endpoint` (`HOST:PORT`) and says what follows.
+/// Connects to `endpoint` (`HOST:PORT`) and performs the handshake for `channel`.
 pub async fn connect(
     endpoint: &str,
     tls: Option<&TlsConnector>,
@@ -132,8 +132,8 @@ async fn open(
     Ok(stream)
 }
 
-/// Takes the listening side of a fresh connection, within `limit`. `cluster` is the cluster's
-/// version, which a client that is too old reports to its user.
+/// Performs the server side of the handshake within `limit`. `cluster` is the cluster version,
+/// which an outdated client reports to its user.
 pub async fn accept(
     tcp: TcpStream,
     tls: Option<&TlsAcceptor>,
@@ -153,7 +153,7 @@ pub async fn accept(
     let reason = match tokio::time::timeout(limit, accepting).await {
         Ok(Ok(accepted)) => return Ok(accepted),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("nothing said within {} ms", limit.as_millis()),
+        Err(_) => format!("the handshake did not complete within {} ms", limit.as_millis()),
     };
     Err(TransportError::Accept { peer, reason })
 }
@@ -165,9 +165,9 @@ async fn answer_hello(
 ) -> io::Result<(Channel, ClusterVersion)> {
     let mut hello = [0; MAGIC.len() + 2];
     stream.read_exact(&mut hello).await?;
-    let foreign = || io::Error::other(format!("its first bytes are {}", hello.escape_ascii()));
+    let foreign = || io::Error::other(format!("unrecognized handshake: {}", hello.escape_ascii()));
     let Some(&[protocol, channel]) = hello.strip_prefix(&MAGIC) else { return Err(foreign()) };
-    NewerFormat::check("its protocol", protocol.into(), PROTOCOL.into())
+    NewerFormat::check("the peer's protocol", protocol.into(), PROTOCOL.into())
         .map_err(io::Error::other)?;
     let channel = Channel::of_number(channel).ok_or_else(foreign)?;
     if protocol < PROTOCOL {

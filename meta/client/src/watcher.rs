@@ -1,5 +1,5 @@
-//! Keeps the process's catalog up to date: one stream from the leader at a time, a new one
-//! when it breaks, a snapshot when it has a gap.
+//! Keeps the process's catalog up to date through one stream from the leader. Reconnects when the
+//! stream breaks, and requests a snapshot after a gap.
 
 use crate::{
     caller::error_chain,
@@ -11,17 +11,15 @@ use crate::{
 use shardline_base::Shutdown;
 use std::{sync::Arc, time::Duration};
 
-/// Follows the catalog until told to stop.
 pub(crate) struct Watcher {
     shared: Arc<Shared>,
     replica: Replica,
 }
 
-/// Why a stream ended.
 enum StreamEnd {
     /// The node is not the leader.
     Moved(Option<String>),
-    /// Connection or content failed.
+    /// The connection failed, or an event could not be applied.
     Broken(String),
 }
 
@@ -31,7 +29,7 @@ impl Watcher {
     }
 
     pub(crate) async fn run(mut self, shutdown: Shutdown) {
-        // Stopping drops a stream where it stands: the connection is lost, nothing else.
+        // Cancelling the stream is safe: only the connection is lost.
         shutdown.or(self.follow()).await;
     }
 
@@ -47,11 +45,11 @@ impl Watcher {
             match end {
                 StreamEnd::Moved(leader) => {
                     let leader = leader.filter(|leader| *leader != endpoint);
-                    tracing::debug!(%endpoint, ?leader, "the catalog stream moved");
+                    tracing::debug!(%endpoint, ?leader, "the catalog stream was redirected");
                     self.shared.caller.set_leader(leader);
                 }
                 StreamEnd::Broken(reason) => {
-                    tracing::warn!(%endpoint, %reason, "the catalog stream broke");
+                    tracing::warn!(%endpoint, %reason, "the catalog stream failed");
                     self.shared.note_watch_failure(format!("{endpoint}: {reason}"));
                     self.shared.caller.set_leader(None);
                 }
@@ -72,9 +70,9 @@ impl Watcher {
         }
         loop {
             let event = match tokio::time::timeout(silence, frames.receive::<WatchEvent>()).await {
-                Err(_) => return StreamEnd::Broken("the node went silent".to_owned()),
+                Err(_) => return StreamEnd::Broken("the node stopped responding".to_owned()),
                 Ok(Err(error)) => return StreamEnd::Broken(error_chain(&error)),
-                Ok(Ok(None)) => return StreamEnd::Broken("the node closed it".to_owned()),
+                Ok(Ok(None)) => return StreamEnd::Broken("connection closed".to_owned()),
                 Ok(Ok(Some(event))) => event,
             };
             match self.replica.step(event) {

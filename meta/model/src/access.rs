@@ -1,32 +1,32 @@
-//! Who may do what with the cluster: users of the console, their roles, tokens for programs, and the log of
-//! what was done. Not the accounts of MySQL clients: those are [`crate::catalog::User`].
+//! Access control for the console and API: users, roles, tokens and the audit log. MySQL client
+//! accounts are separate; see [`crate::catalog::User`].
 
 use crate::id::Epoch;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// What somebody may do.
+/// A permission in the console and API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
-    /// Look at everything that has no scope of its own.
+    /// Read everything that has no scope of its own.
     Read,
-    /// See texts of statements, with marks in place of values.
+    /// View SQL text, with placeholders instead of literal values.
     Statements,
-    /// See the values in them too.
+    /// Also view the literal values in SQL text.
     Values,
-    /// Steer jobs, end sessions.
+    /// Control jobs and kill sessions.
     Operate,
-    /// Change shards, and where data is.
+    /// Change shards and data placement.
     Change,
     /// Manage users and tokens.
     Access,
-    /// Read the log of changes.
+    /// Read the audit log.
     Audit,
 }
 
 impl Scope {
-    /// All of them.
+    /// Every scope.
     pub const ALL: [Scope; 7] = [
         Scope::Read,
         Scope::Statements,
@@ -37,7 +37,7 @@ impl Scope {
         Scope::Audit,
     ];
 
-    /// As it is written.
+    /// Returns the scope's public name.
     pub fn name(self) -> &'static str {
         match self {
             Scope::Read => "read",
@@ -50,7 +50,7 @@ impl Scope {
         }
     }
 
-    /// The scope of a name.
+    /// Looks up a scope by name.
     pub fn of(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
@@ -62,28 +62,28 @@ impl fmt::Display for Scope {
     }
 }
 
-/// What a user is.
+/// The role of a console user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Looks.
+    /// Has read-only access.
     Viewer,
-    /// Steers what runs.
+    /// Also views statements, and controls jobs and sessions.
     Operator,
-    /// Changes the cluster.
+    /// Also changes the cluster.
     Dba,
-    /// Does everything.
+    /// Has every scope.
     Admin,
-    /// Looks, also at what others did; changes nothing.
+    /// Has read-only access that includes the audit log.
     Auditor,
 }
 
 impl Role {
-    /// All of them.
+    /// Every role.
     pub const ALL: [Role; 5] =
         [Role::Viewer, Role::Operator, Role::Dba, Role::Admin, Role::Auditor];
 
-    /// As it is written.
+    /// Returns the role's public name.
     pub fn name(self) -> &'static str {
         match self {
             Role::Viewer => "viewer",
@@ -94,12 +94,12 @@ impl Role {
         }
     }
 
-    /// The role of a name.
+    /// Looks up a role by name.
     pub fn of(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.name() == name)
     }
 
-    /// What it allows.
+    /// Returns the scopes that the role grants.
     pub fn scopes(self) -> &'static [Scope] {
         match self {
             Role::Viewer => &[Scope::Read],
@@ -117,56 +117,56 @@ impl fmt::Display for Role {
     }
 }
 
-/// A person that uses the console.
+/// A console user account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleUser {
-    /// The name.
+    /// The login name.
     pub name: String,
-    /// What the user is.
+    /// The user's role.
     pub role: Role,
     /// The password's argon2id hash in PHC form.
     pub password_hash: String,
-    /// When the user was made, in seconds since 1970.
+    /// Creation time, as Unix time in seconds.
     pub created_unix_s: u64,
-    /// Whether the user is kept out.
+    /// Whether the account is disabled.
     pub disabled: bool,
-    /// The epoch of the last change: sessions and tokens from before a change of password end by it.
+    /// Epoch of the last change. Invalidates sessions and tokens that predate a password change.
     pub since: Epoch,
 }
 
-/// A secret that lets a program in as a user. Only the secret's hash is kept.
+/// An API token that authenticates as a user. Only the hash of its secret is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiToken {
-    /// What it is called by; not secret.
+    /// The token's public identifier.
     pub id: String,
-    /// What it is for.
+    /// A label that describes the token's purpose.
     pub name: String,
-    /// Whose it is.
+    /// The user who owns the token.
     pub user: String,
-    /// What it allows, as far as the user's role does.
+    /// The granted scopes, limited to those of the user's role.
     pub scopes: Vec<Scope>,
-    /// SHA-256 of the secret: it is random and long.
+    /// SHA-256 of the secret, which suffices because the secret is long and random.
     pub secret_hash: [u8; 32],
-    /// When it was made, in seconds since 1970.
+    /// Creation time, as Unix time in seconds.
     pub created_unix_s: u64,
-    /// When it ends, in seconds since 1970.
+    /// Expiry as Unix time in seconds; `None` if the token never expires.
     pub expires_unix_s: Option<u64>,
 }
 
-/// How far something that was done has come.
+/// The stage of an audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AuditPhase {
-    /// It is about to be done: nothing is done that could not be noted.
+    /// The operation is about to run. It runs only if this entry could be recorded.
     Asked,
-    /// It was done.
+    /// The operation succeeded.
     Done,
-    /// It was refused, or failed.
+    /// The operation was refused or failed.
     Refused,
 }
 
 impl AuditPhase {
-    /// As it is written.
+    /// Returns the phase's public name.
     pub fn name(self) -> &'static str {
         match self {
             AuditPhase::Asked => "asked",
@@ -176,63 +176,63 @@ impl AuditPhase {
     }
 }
 
-/// Something that somebody did, as it is noted.
+/// An audit event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditNote {
-    /// When, in seconds since 1970, by the clock of the process that did it.
+    /// Unix time in seconds, by the clock of the process that ran the operation.
     pub unix_s: u64,
-    /// Who.
+    /// The user who requested the operation.
     pub user: String,
-    /// How they were known: `password`, `link`, `token`, `local`, `sql`.
+    /// The authentication method: `password`, `link`, `token`, `local` or `sql`.
     pub via: String,
-    /// Where from: an address.
+    /// The client's address.
     pub source: String,
-    /// What.
+    /// The name of the operation.
     pub operation: String,
-    /// To what.
+    /// The object of the operation.
     pub target: String,
-    /// Which lines belong together.
+    /// The request id, which correlates the entries of one operation.
     pub request: String,
-    /// How far it has come.
+    /// The stage of the operation.
     pub phase: AuditPhase,
-    /// How it was, as JSON.
+    /// The state before the operation, as JSON.
     pub before: Option<String>,
-    /// How it is now, as JSON.
+    /// The state after the operation, as JSON.
     pub after: Option<String>,
-    /// What was asked for, or what went wrong.
+    /// The request details or the error message.
     pub detail: String,
 }
 
-/// A line of the log: the hash covers the note, its number and the line before.
+/// An audit log entry. Its hash covers the event, its number and the previous entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditLine {
-    /// Its number, from 1.
+    /// The sequence number, starting at 1.
     pub seq: u64,
-    /// What was noted.
+    /// The recorded event.
     pub note: AuditNote,
     /// SHA-256, see [`crate::audit::line_hash`].
     pub hash: [u8; 32],
 }
 
-/// The newest part of the log.
+/// The most recent entries of the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditLog {
-    /// Lines that had to make room.
+    /// Number of old entries that were evicted.
     pub dropped: u64,
-    /// The hash of the last of them; zeros when there are none.
+    /// Hash of the last evicted entry; all zeros if there is none.
     pub dropped_hash: [u8; 32],
-    /// Lines in order of their numbers.
+    /// The retained entries, in sequence order.
     pub lines: Vec<Arc<AuditLine>>,
 }
 
-/// Everything about who may do what.
+/// All access control state of the console and API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Access {
     /// Users by name.
     pub users: BTreeMap<String, Arc<ConsoleUser>>,
     /// Tokens by id.
     pub tokens: BTreeMap<String, Arc<ApiToken>>,
-    /// What was done.
+    /// The audit log.
     pub audit: Arc<AuditLog>,
 }
 

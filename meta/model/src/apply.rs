@@ -1,5 +1,5 @@
-//! The steps behind [`Catalog::apply`]: each checks its change and makes it, on a copy
-//! that is thrown away when a check fails. What concerns sharding is in `validate`.
+//! Implementation of [`Catalog::apply`]. Each change is validated and applied to a copy of the
+//! catalog, which is discarded if a check fails.
 
 mod access;
 mod collations;
@@ -33,7 +33,7 @@ use crate::{
 use std::{collections::BTreeMap, sync::Arc};
 
 impl Catalog {
-    /// Makes a change without the epoch; on an error the catalog may be half changed.
+    /// Applies a change without advancing the epoch. An error may leave it partly applied.
     pub(crate) fn step(&mut self, change: &Change) -> Result<Applied, ChangeError> {
         match change {
             Change::SetCluster { name } => {
@@ -130,7 +130,7 @@ impl Catalog {
                 self.end_schema_change((*id, *from), *end, also, error.as_deref())?;
             }
             Change::RaiseBarrier { by } => match self.barrier {
-                // The epoch that this change makes.
+                // The epoch that this change creates.
                 None => self.barrier = Some(Barrier { by: *by, since: Epoch(self.epoch.0 + 1) }),
                 now => return Err(ChangeError::BarrierMoved { now }),
             },
@@ -171,7 +171,7 @@ impl Catalog {
                 self.put_record(kind, name, *from, text)?;
             }
             Change::DropRecord { kind, name, from } => self.drop_record(kind, name, *from)?,
-            // Its numbers are not in the catalog.
+            // Sequence values are stored outside the catalog.
             Change::RestartSequence { database, name, .. } => {
                 self.table(database, name).ok_or_else(|| unknown("table", name))?;
             }
@@ -187,7 +187,7 @@ impl Catalog {
     ) -> Result<(), ChangeError> {
         limit("sessions with table locks", self.table_locks.len() + 1, TABLE_LOCKS_MAX)?;
         limit("locked tables", tables.len(), LOCKED_TABLES_MAX)?;
-        // The epoch that this change makes.
+        // The epoch that this change creates.
         let since = Epoch(self.epoch.0 + 1);
         let lock = TableLock { since, tables: tables.clone(), everything };
         let excludes = |(other, held): &(&LockHolder, &Arc<TableLock>)| {
@@ -208,7 +208,7 @@ impl Catalog {
     ) -> Result<Applied, ChangeError> {
         limit("shards", self.shards.len() + 1, SHARDS_MAX)?;
         self.check_schema_at_rest()?;
-        // A broadcast table has a copy on each shard; nobody would bring it to this one.
+        // Nothing would copy the rows of a broadcast table being resharded to the new shard.
         let everywhere = |one: &&Arc<Reshard>| {
             [&one.from, &one.to].iter().any(|kind| **kind == TableKind::Broadcast)
         };
@@ -249,7 +249,7 @@ impl Catalog {
         self.check_shard_rests(id)?;
         let in_use = |reason: String| Err(ChangeError::ShardInUse { shard: id, reason });
         if let Some(database) = self.databases.values().find(|database| database.home == id) {
-            return in_use(format!("it is the home of database '{}'", database.name));
+            return in_use(format!("it is the home shard of database '{}'", database.name));
         }
         for table in self.tables() {
             let is_there = match &table.kind {
@@ -297,7 +297,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// The shard that is home to the fewest databases, the lowest id among equals.
+    /// Returns the open shard that is home to the fewest databases; the lowest id wins ties.
     fn least_used_home(&self) -> Option<ShardId> {
         let mut homes: BTreeMap<ShardId, usize> =
             self.open_shards().into_iter().map(|shard| (shard, 0)).collect();
@@ -309,7 +309,7 @@ impl Catalog {
         homes.into_iter().min_by_key(|(shard, count)| (*count, *shard)).map(|(shard, _)| shard)
     }
 
-    /// The shard, if new data may go to it.
+    /// Returns `id` if the shard accepts new data.
     pub(crate) fn shard_for_data(&self, id: ShardId) -> Result<ShardId, ChangeError> {
         match self.apart.get(&id) {
             None => Ok(id),
@@ -371,7 +371,7 @@ impl Catalog {
         Ok(applied)
     }
 
-    /// The sharding of a new table, in a new group or in that of the table it is colocated with.
+    /// Assigns a new table to a new colocation group, or to that of its COLOCATE table.
     pub(crate) fn shard_table(
         &mut self,
         table: &Table,
@@ -395,7 +395,7 @@ impl Catalog {
         Ok(Sharding { group: id, key_columns })
     }
 
-    /// Moves read the keys of all tables of a group by the group's types, so these hold them all.
+    /// Widens the group's key types, which moves use to read the keys of all its tables.
     fn widen_group(&mut self, group: GroupId, key_types: &[KeyType]) {
         let Some(group) = self.groups.get_mut(&group) else { return };
         let pairs = group.key_types.iter().zip(key_types);
@@ -411,7 +411,7 @@ impl Catalog {
             return Ok(());
         };
         let old = self.table(database, name).cloned().ok_or_else(|| unknown("table", name))?;
-        // While units move too: it has run on the shards, and began before any proxy knew of the move.
+        // Allowed during unit moves: the DDL has run, and began before any proxy saw the move.
         if self.reshard_of(old.id).is_some() {
             self.check_rests(&old)?;
         }
@@ -430,7 +430,7 @@ impl Catalog {
                     ChangeError::BadKey {
                         table: name.clone(),
                         reason: format!(
-                            "its shard-key column '{key_column}' would be dropped or renamed; keep it"
+                            "its shard-key column '{key_column}' cannot be dropped or renamed"
                         ),
                     }
                 })?;
@@ -474,12 +474,12 @@ impl Catalog {
         Ok(())
     }
 
-    /// A table comes here whose keys may be locked, so writers of it must check from this
-    /// epoch on. They do, since an older catalog does not have the table here.
+    /// Makes writers in `database` check locks from this epoch on, because a table whose keys may
+    /// be locked moves there. Older catalogs do not have the table there, so this suffices.
     fn keep_checked(&mut self, database: &str) {
         match self.guard(database) {
             GuardState::Off => self.put_guard(database, GuardState::Raising),
-            // Somebody may have counted already that no lock is left.
+            // A proxy may already have concluded that no locks remain.
             GuardState::Lowering => self.put_guard(database, GuardState::On),
             GuardState::Raising | GuardState::On => {}
         }
@@ -511,7 +511,7 @@ impl Catalog {
             self.guards.remove(database);
             return;
         }
-        // The epoch that this change makes.
+        // The epoch that this change creates.
         let since = Epoch(self.epoch.0 + 1);
         self.guards.insert(database.to_owned(), Guard { state, since });
     }
@@ -521,7 +521,7 @@ impl Catalog {
         for rule in rules {
             check_name("database pattern", &rule.database)?;
             check_name("table pattern", &rule.table)?;
-            limit("bytes in the clause of a rule", rule.clause.len(), CLAUSE_BYTES_MAX)?;
+            limit("bytes in a rule's sharding clause", rule.clause.len(), CLAUSE_BYTES_MAX)?;
         }
         self.rules = rules.to_vec();
         Ok(())
@@ -530,7 +530,7 @@ impl Catalog {
     fn put_user(&mut self, user: &User) -> Result<(), ChangeError> {
         check_name("user", &user.name)?;
         let granted = user.rights.grants().len() + user.rights.roles.len();
-        limit("things that a user has rights on", granted, GRANTS_MAX)?;
+        limit("grants and roles for one user", granted, GRANTS_MAX)?;
         self.users.insert(user.name.clone(), Arc::new(user.clone()));
         limit("users", self.users.len(), USERS_MAX)
     }

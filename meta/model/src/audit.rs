@@ -1,18 +1,18 @@
-//! The chain of the audit log: each line's hash covers the line before, so that none can be changed, taken
-//! out or put in unnoticed by whoever does not change all that follow. The newest hash is worth writing down
-//! elsewhere.
+//! The audit log's hash chain. Each entry's hash covers the previous entry, so altering, removing
+//! or inserting one is detected unless all later entries are rewritten too. Storing the newest hash
+//! elsewhere protects against that.
 
 use crate::access::{AuditLine, AuditLog, AuditNote};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// Lines that are kept; the oldest make room.
+/// Maximum number of retained entries; the oldest are evicted.
 pub const AUDIT_LINES_MAX: usize = 4_096;
-/// The longest text of a note, in bytes.
+/// Maximum length of a text field of an audit event, in bytes.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 4_096;
 
-/// The hash of a line: of the line before, its number and its note. Every text is preceded by its length, so
-/// that nothing can be moved from one to the next.
+/// Hashes an entry from the previous hash, its sequence number and its event. Each string is
+/// length-prefixed, so bytes cannot be shifted between fields undetected.
 pub fn line_hash(before: &[u8; 32], seq: u64, note: &AuditNote) -> [u8; 32] {
     let mut hash = Sha256::new();
     hash.update(before);
@@ -34,10 +34,10 @@ pub fn line_hash(before: &[u8; 32], seq: u64, note: &AuditNote) -> [u8; 32] {
     hash.finalize().into()
 }
 
-/// Checks lines that follow one another; the number of the first one that is wrong.
+/// Verifies consecutive entries and returns the last hash.
 ///
 /// # Errors
-/// A line is not what was written, or one is missing.
+/// The sequence number of the first altered or missing entry.
 pub fn verify<'a>(
     before: [u8; 32],
     first: u64,
@@ -54,30 +54,30 @@ pub fn verify<'a>(
 }
 
 impl AuditLog {
-    /// The newest hash.
+    /// Returns the hash of the newest entry.
     pub fn head(&self) -> [u8; 32] {
         self.lines.last().map_or(self.dropped_hash, |line| line.hash)
     }
 
-    /// The newest number; 0 when nothing was noted yet.
+    /// Returns the newest sequence number; 0 if nothing has been logged.
     pub fn last_seq(&self) -> u64 {
         self.dropped + self.lines.len() as u64
     }
 
-    /// Checks the lines that are kept; the number of the first one that is wrong.
+    /// Verifies the retained entries and returns the last hash.
     ///
     /// # Errors
-    /// A line is not what was written.
+    /// The sequence number of the first altered or missing entry.
     pub fn verify(&self) -> Result<[u8; 32], u64> {
         verify(self.dropped_hash, self.dropped + 1, self.lines.iter().map(Arc::as_ref))
     }
 
-    /// Adds a line.
+    /// Appends an entry.
     pub(crate) fn push(&mut self, note: AuditNote) {
         let seq = self.last_seq() + 1;
         let hash = line_hash(&self.head(), seq, &note);
         self.lines.push(Arc::new(AuditLine { seq, note, hash }));
-        // An eighth at once: removing from the front moves all others.
+        // Evict 1/8 at a time, because removing from the front shifts all other entries.
         if self.lines.len() > AUDIT_LINES_MAX {
             let mut old = self.lines.drain(..AUDIT_LINES_MAX / 8);
             if let Some(last) = old.next_back() {

@@ -1,23 +1,23 @@
-//! The commit barrier: while the catalog has one, proxies admit no new commit, so that whoever asked
-//! for it opens snapshots on all shards in between. Here is what the catalog says, and which
-//! step may follow which; who asks and who waits is in the proxies.
+//! The commit barrier. While the catalog has one, proxies admit no new commits, so its owner can
+//! open a consistent snapshot on all shards. This is the catalog state only; the proxies raise the
+//! barrier and wait on it.
 
 use crate::id::{Epoch, Incarnation};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// An entry of the catalog: one for the whole cluster.
+/// The cluster-wide commit barrier. At most one exists at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Barrier {
-    /// Who asked for it.
+    /// The incarnation that raised the barrier.
     pub by: Incarnation,
-    /// The epoch that made it. No other barrier ever has it, so that ending the barrier of this epoch
-    /// proves that it has stood all the time.
+    /// The epoch that raised the barrier. It is unique, so successfully ending the barrier with
+    /// this epoch proves that the barrier stayed up throughout.
     pub since: Epoch,
 }
 
 impl fmt::Display for Barrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "standing since {} for {}", self.since, self.by)
+        write!(f, "raised (epoch {}, incarnation {})", self.since, self.by)
     }
 }

@@ -1,7 +1,6 @@
-//! From a literal to the canonical value of a key column, by the servers' rules of
-//! comparison and of assignment. What a server would change on the way (round, clip, pad,
-//! parse leniently, compare as another type) is [`KeyError::Inexact`]: the caller then
-//! asks every shard, or refuses to store.
+//! Converts literals to canonical key values, following the server's comparison and assignment
+//! rules. A literal that the server would alter (round, clip, pad, parse leniently, or compare as
+//! another type) yields [`KeyError::Inexact`]; the caller then scatters or rejects the write.
 //!
 //! | column \ literal | Integer | Decimal | Float | Text | Bytes | Temporal |
 //! |---|---|---|---|---|---|---|
@@ -11,7 +10,7 @@
 //! | text | stored | - | - | yes | - | - |
 //! | binary | stored | - | - | yes | yes | - |
 //! | temporal | `YYYYMMDD[hhmmss]` | - | - | strict | - | strict |
-//! | UUID | - | - | - | 32 digits, hyphens in their places or none | 16 of them | - |
+//! | UUID | - | - | - | 32 hex digits, standard hyphens or none | 16 bytes | - |
 
 use crate::{
     collation,
@@ -23,21 +22,21 @@ use crate::{
 };
 use std::borrow::Cow;
 
-/// Doubles hold every integer below this, and no two integers below it are one double.
+/// Every integer below this is exactly representable as a double.
 const DOUBLE_EXACT: i128 = 1 << 53;
-/// Decimals of so many digits are different doubles when they are different.
+/// Distinct decimals of up to this many digits convert to distinct doubles.
 const DOUBLE_DIGITS: u8 = 15;
 /// Integer literals are integers in this range and DECIMAL beyond it.
 const INTEGER_LITERALS: std::ops::RangeInclusive<i128> = (i64::MIN as i128)..=(u64::MAX as i128);
 
 impl KeyType {
-    /// The canonical value of `literal` in a column of this type.
+    /// Returns the canonical value of `literal` in a column of this type.
     ///
-    /// For [`KeyUse::Compare`] the value may lie outside the column's range: it then equals
-    /// no row, and it still has the right place in the order.
+    /// For [`KeyUse::Compare`] the value may be outside the column's range. It then matches no row
+    /// but still sorts correctly.
     ///
     /// # Errors
-    /// [`KeyError::Null`] for NULL, [`KeyError::Inexact`] for what a server would change.
+    /// [`KeyError::Null`] for NULL; [`KeyError::Inexact`] if the server would alter the value.
     pub fn canonical(&self, literal: &Literal<'_>, usage: KeyUse) -> Result<KeyPart, KeyError> {
         if matches!(literal, Literal::Null) {
             return Err(KeyError::Null);
@@ -96,11 +95,11 @@ impl KeyType {
     }
 }
 
-/// The string that a literal is for a CHAR or VARCHAR column.
+/// Returns the literal's string value for a CHAR or VARCHAR column.
 fn string<'a>(literal: &'a Literal<'_>, usage: KeyUse) -> Option<Cow<'a, str>> {
     match (literal, usage) {
         (Literal::Text(text), _) => Some(Cow::Borrowed(text)),
-        // Compared, a text and a number are compared as numbers.
+        // Assignment only: the server compares a string with a number numerically.
         (Literal::Integer(value), KeyUse::Store) if INTEGER_LITERALS.contains(value) => {
             Some(Cow::Owned(value.to_string()))
         }
@@ -135,7 +134,7 @@ fn integer(literal: &Literal<'_>, usage: KeyUse, min: i128, max: i128) -> Option
         }
     };
     if min == YEAR_MIN {
-        // One or two digits mean another year, and a fraction or a double is a matter of versions.
+        // 1 or 2 digits denote another year; fractions and doubles vary by server version.
         let exact = matches!(literal, Literal::Integer(_) | Literal::Text(_));
         return (exact && (min..=max).contains(&value)).then_some(KeyPart::Integer(value));
     }
@@ -150,7 +149,7 @@ fn decimal(literal: &Literal<'_>, usage: KeyUse, precision: u8, scale: u8) -> Op
         Literal::Float(value) if precision <= DOUBLE_DIGITS => {
             whole_float(*value)?.checked_mul(unit)?
         }
-        // Compared, a DECIMAL and a text are compared as doubles.
+        // The server compares a DECIMAL with a string as doubles.
         Literal::Text(text) if usage == KeyUse::Store || precision <= DOUBLE_DIGITS => {
             let value = parse_decimal(text, scale)?;
             let as_double = usage == KeyUse::Compare
@@ -178,7 +177,7 @@ fn binary(literal: &Literal<'_>, usage: KeyUse, bytes_max: u32, fixed: bool) -> 
     };
     let length = bytes_max as usize;
     if fixed && bytes.len() != length {
-        // Compared, nothing is padded; stored, the server pads but never cuts.
+        // Comparison does not pad. Assignment pads but never truncates.
         if usage == KeyUse::Compare || bytes.len() > length {
             return None;
         }
@@ -187,7 +186,7 @@ fn binary(literal: &Literal<'_>, usage: KeyUse, bytes_max: u32, fixed: bool) -> 
     Some(KeyPart::Bytes(bytes))
 }
 
-/// `[-]digits` without leading zeros, plus sign or spaces.
+/// Parses `[-]digits` with no leading zeros, plus sign or spaces.
 fn canonical_integer(text: &str) -> Option<i128> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let canonical = match digits.as_bytes() {
@@ -198,7 +197,7 @@ fn canonical_integer(text: &str) -> Option<i128> {
     if canonical { text.parse().ok() } else { None }
 }
 
-/// `[+-][digits][.digits]` as an unscaled integer; None when digits beyond the scale are not zero.
+/// Parses `[+-][digits][.digits]` as an unscaled integer; `None` if it would need rounding.
 fn parse_decimal(text: &str, scale: u8) -> Option<i128> {
     let (negative, digits) = match text.as_bytes() {
         [b'-', ..] => (true, &text[1..]),
@@ -219,16 +218,15 @@ fn parse_decimal(text: &str, scale: u8) -> Option<i128> {
     Some(if negative { -value } else { value })
 }
 
-/// A double that is a whole number which no other integer rounds to.
+/// Converts a double if it is a whole number that no other integer rounds to.
 fn whole_float(value: f64) -> Option<i128> {
     let exact = value.fract() == 0.0 && value.abs() < DOUBLE_EXACT as f64;
     exact.then_some(value as i128)
 }
 
-/// For messages: the literal as a statement would show it, cut when long.
+/// Formats the literal as SQL for messages, truncating long values.
 impl std::fmt::Display for Literal<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        /// Characters of a value that a message shows.
         const SHOWN_MAX: usize = 64;
         match self {
             Literal::Null => write!(f, "NULL"),

@@ -23,13 +23,13 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// One version of the whole catalog.
+/// One version of the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
     /// The features and formats that the cluster may use.
     #[serde(default, with = "Since::<2>")]
     pub version: ClusterVersion,
-    /// This version.
+    /// The epoch of this version.
     pub epoch: Epoch,
     /// The cluster's name.
     pub cluster: String,
@@ -41,85 +41,85 @@ pub struct Catalog {
     pub groups: BTreeMap<GroupId, Arc<ColocationGroup>>,
     /// Rules that apply by table name at CREATE TABLE.
     pub rules: Vec<TableRule>,
-    /// Accounts of the proxies' clients, by name.
+    /// MySQL client accounts by name.
     pub users: BTreeMap<String, Arc<User>>,
     /// Guards by database; those that are off have no entry.
     pub guards: BTreeMap<String, Guard>,
-    /// Units on their way from shard to shard.
+    /// Active unit moves by id.
     pub moves: BTreeMap<MoveId, Arc<UnitMove>>,
-    /// Tables that are spread anew.
+    /// Active reshards by id.
     #[serde(default)]
     pub reshards: BTreeMap<MoveId, Arc<Reshard>>,
-    /// Global indexes, by the tables that hold them.
+    /// Global indexes, keyed by the id of the index table.
     pub global_indexes: BTreeMap<TableId, Arc<GlobalIndex>>,
-    /// Schema changes under way.
+    /// Active schema changes by id.
     pub schema_changes: BTreeMap<MoveId, Arc<SchemaChange>>,
-    /// Long work, what is over of it too.
+    /// Jobs by id, including those that have ended.
     pub jobs: BTreeMap<JobId, Arc<Job>>,
-    /// The last identifiers given out.
+    /// The last ids assigned.
     pub last_ids: LastIds,
-    /// What holds up commits at this moment, if anything.
+    /// The commit barrier, if one is raised.
     pub barrier: Option<Barrier>,
-    /// Tables that sessions have locked for themselves.
+    /// Explicit table locks by session.
     pub table_locks: BTreeMap<LockHolder, Arc<TableLock>>,
-    /// Shards that get no new data: they come, or they go. The others have no entry.
+    /// Shards that accept no new data, with the reason. Other shards have no entry.
     pub apart: BTreeMap<ShardId, Apart>,
-    /// The last version that changed what plans depend on: a plan of it is as good now.
+    /// The last epoch that affected query plans. Plans built since then remain valid.
     pub planned: Epoch,
-    /// Who may do what with the cluster, and what was done.
+    /// Console users, API tokens and the audit log.
     pub access: Arc<Access>,
-    /// Shards whose primary is being replaced. The others have no entry.
+    /// Shards whose primary is being replaced. Other shards have no entry.
     pub handovers: BTreeMap<ShardId, Handover>,
-    /// What may be done about servers that fail, and what was.
+    /// The failover policy and the supervisor's journal.
     pub supervision: Arc<Supervision>,
-    /// What operating the cluster leaves behind and needs again.
+    /// Opaque operational records, such as alarm rules and backup descriptions.
     pub records: Arc<Records>,
-    /// The catalog that a session has laid its temporary tables over: that is in use as long as this one.
+    /// The base catalog that this one overlays with a session's temporary tables; keeps it in use.
     #[serde(skip)]
     pub under: Option<Arc<Catalog>>,
 }
 
-/// The last identifiers given out; identifiers are never used twice.
+/// The last id assigned for each kind of object. Ids are never reused.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LastIds {
-    /// Last shard.
+    /// The last shard id.
     pub shard: u32,
-    /// Last table.
+    /// The last table id.
     pub table: u64,
-    /// Last colocation group.
+    /// The last colocation group id.
     pub group: u64,
-    /// Last job.
+    /// The last job id.
     pub job: u64,
-    /// Last move.
+    /// The last id of a move, reshard or schema change.
     pub unit_move: u64,
 }
 
-/// A shard and where its servers are.
+/// A shard and the addresses of its servers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shard {
-    /// Its id.
+    /// The shard id.
     pub id: ShardId,
-    /// Its name, as statements write it; unique.
+    /// The unique name used in SQL statements.
     pub name: String,
-    /// The server that takes writes.
+    /// The server that accepts writes.
     pub primary: ServerAddress,
-    /// Servers that replicate it.
+    /// The replicas of the primary.
     pub replicas: Vec<ServerAddress>,
 }
 
-/// Why a shard gets no new data.
+/// The status of a shard that accepts no new data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Apart {
-    /// It is new. Definitions and copies of broadcast tables are made on it, and changes of them reach it;
-    /// nobody asks it anything, since it may not have all of them yet.
+    /// The shard is being added. It receives the schema, broadcast tables and changes to both, but
+    /// serves no queries because its copies may be incomplete.
     Joining,
-    /// Its data goes to others.
+    /// The shard's data is being moved to other shards.
     Draining,
-    /// It is there to compute: statements over several shards bring their rows to its server first.
+    /// The shard is a compute node, preferred for materializing rows of cross-shard statements.
     Computing,
 }
 
-/// How a server is reached. Proxies prefer the socket where the file exists.
+/// The address of a database server. Proxies prefer the socket if its file exists.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServerAddress {
     /// Host name or IP address.
@@ -133,35 +133,35 @@ pub struct ServerAddress {
 /// A database. Its schema, with every table of every kind, exists on every shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Database {
-    /// Its name.
+    /// The database name.
     pub name: String,
-    /// Where its single tables live.
+    /// The home shard: the default location of the database's single tables.
     pub home: ShardId,
-    /// Its default collation, as the servers report it.
+    /// The default collation, as the servers report it.
     pub collation: String,
     /// Tables by name.
     pub tables: BTreeMap<String, Arc<Table>>,
 }
 
-/// A table's definition, as far as routing needs it.
+/// The parts of a table definition that routing needs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// Its id.
+    /// The table id.
     pub id: TableId,
-    /// Its database.
+    /// The database that contains the table.
     pub database: String,
-    /// Its name.
+    /// The table name.
     pub name: String,
-    /// Where its rows are.
+    /// How the rows are distributed.
     pub kind: TableKind,
     /// Columns in order.
     pub columns: Vec<Column>,
-    /// The primary key first (if any), then the other unique keys: names of columns.
+    /// The primary key first (if any), then the other unique keys.
     pub unique_keys: Vec<UniqueKey>,
     /// Index into `columns` of the AUTO_INCREMENT column.
     pub auto_increment: Option<usize>,
-    /// The SELECT of a view, with full names, which reads alike in every `sql_mode`; None for a table. Views have no
-    /// rows of their own, and are there on every shard.
+    /// A view's SELECT, with qualified names and independent of `sql_mode`; `None` for a base
+    /// table. Views store no rows and exist on every shard.
     pub view: Option<String>,
     /// A view's definer. None for a table, and for a view created before cluster version 3, whose
     /// underlying tables need no privileges.
@@ -170,39 +170,39 @@ pub struct Table {
 }
 
 impl Table {
-    /// Whether it is a view.
+    /// Whether this is a view.
     pub fn is_view(&self) -> bool {
         self.view.is_some()
     }
 }
 
-/// Where a table's rows are.
+/// How a table's rows are distributed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TableKind {
-    /// Spread by a shard key.
+    /// Partitioned across shards by a shard key.
     Sharded(Sharding),
-    /// A whole copy on every shard.
+    /// A full copy on every shard.
     Broadcast,
-    /// Whole, on one shard.
+    /// All rows on one shard.
     Single {
-        /// That shard.
+        /// The shard that stores the table.
         shard: ShardId,
     },
 }
 
-/// How a sharded table is spread.
+/// The shard key and colocation group of a sharded table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sharding {
-    /// The group whose placement it follows.
+    /// The colocation group whose placement the table uses.
     pub group: GroupId,
     /// The shard-key columns, in order: indexes into `Table::columns`.
     pub key_columns: Vec<usize>,
 }
 
-/// One column.
+/// A column definition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Column {
-    /// Name as declared; compared without regard to case.
+    /// The name as declared; compared case-insensitively.
     pub name: String,
     /// The type as `information_schema.columns.column_type` prints it, lower case.
     pub column_type: String,
@@ -230,15 +230,15 @@ pub struct UniqueKey {
 /// Tables that share one placement.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ColocationGroup {
-    /// Its id.
+    /// The group id.
     pub id: GroupId,
-    /// Key types that every member's key columns must have.
+    /// The types that every member table's key columns must be compatible with.
     pub key_types: Vec<KeyType>,
-    /// Who owns what.
+    /// The mapping from keys to shards.
     pub placement: Placement,
 }
 
-/// A rule of `cluster.yaml`, applied when a table of that name is created.
+/// A `cluster.yaml` rule, applied when a table with a matching name is created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableRule {
     /// Database name or pattern with `*`.
@@ -249,20 +249,20 @@ pub struct TableRule {
     pub clause: String,
 }
 
-/// An account of the proxy's clients. Only verifiers, never passwords.
+/// A MySQL client account. Stores password verifiers, never passwords.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct User {
-    /// Its name.
+    /// The account name.
     pub name: String,
     /// `SHA1(SHA1(password))` for `mysql_native_password`; empty for an empty password.
     pub native_verifier: Vec<u8>,
     /// Salted verifier for the full exchange of `caching_sha2_password`, in the form
     /// `$A$005$...` of MySQL; empty for an empty password.
     pub sha2_verifier: String,
-    /// The public key of its password for `client_ed25519`, where it logs in by that alone.
+    /// The `client_ed25519` public key, if the account authenticates only with that plugin.
     pub ed25519_key: Option<[u8; 32]>,
-    /// What it may do.
+    /// The account's privileges and roles.
     pub rights: Rights,
-    /// Who gets in as it.
+    /// Login restrictions.
     pub admission: Admission,
 }

@@ -1,5 +1,5 @@
-//! Changes of the catalog: the metadata service's log entries. Metadata nodes and proxies
-//! apply the same changes by the same function ([`Catalog::apply`]).
+//! Catalog changes, which form the metadata service's log entries. Metadata nodes and proxies apply
+//! the same changes with the same function, [`Catalog::apply`].
 
 mod error;
 
@@ -23,136 +23,135 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The largest number of shards.
+/// Maximum number of shards.
 pub const SHARDS_MAX: usize = 1_024;
-/// The largest number of replicas of a shard.
+/// Maximum number of replicas per shard.
 pub const REPLICAS_MAX: usize = 16;
-/// The largest number of databases.
+/// Maximum number of databases.
 pub const DATABASES_MAX: usize = 10_000;
-/// The largest number of tables in all databases.
+/// Maximum number of tables across all databases.
 pub const TABLES_MAX: usize = 100_000;
-/// The largest number of columns of a table, as on the servers.
+/// Maximum number of columns per table, as in MySQL.
 pub const COLUMNS_MAX: usize = 4_096;
-/// The largest number of unique keys of a table.
+/// Maximum number of unique keys per table.
 pub const UNIQUE_KEYS_MAX: usize = 128;
-/// The largest number of columns of a shard key.
+/// Maximum number of columns in a shard key.
 pub const KEY_COLUMNS_MAX: usize = 8;
-/// The largest number of intervals of a range placement.
+/// Maximum number of intervals in a range placement.
 pub const RANGE_UNITS_MAX: usize = 8_192;
-/// The largest number of keys of a list placement.
+/// Maximum number of keys in a list placement.
 pub const LIST_KEYS_MAX: usize = 65_536;
-/// The largest number of rules.
+/// Maximum number of table rules.
 pub const RULES_MAX: usize = 10_000;
-/// The largest number of users.
+/// Maximum number of MySQL client accounts.
 pub const USERS_MAX: usize = 10_000;
-/// The longest name, in characters, as on the servers (users' names may be longer there).
+/// Maximum name length in characters, as on the servers (which may allow longer user names).
 pub const NAME_CHARS_MAX: usize = 64;
-/// The longest sharding clause of a rule, in bytes.
+/// Maximum length of a rule's sharding clause, in bytes.
 pub const CLAUSE_BYTES_MAX: usize = 65_536;
 
-/// The largest number of users of the console.
+/// Maximum number of console users.
 pub const CONSOLE_USERS_MAX: usize = 1_000;
-/// The largest number of tokens.
+/// Maximum number of API tokens.
 pub const TOKENS_MAX: usize = 1_000;
-/// The largest number of moves under way.
+/// Maximum number of active moves.
 pub const MOVES_MAX: usize = 1_024;
-/// The largest number of runs of slots, or of values, of one move: its condition in SQL has
-/// as many parts.
+/// Maximum number of slot ranges or list values in one move. Each is a term in its SQL predicate.
 pub const MOVE_PARTS_MAX: usize = 4_096;
-/// The largest number of jobs, what is over of them too: the oldest of these makes room.
+/// Maximum number of jobs, including ended ones. The oldest ended job is evicted first.
 pub const JOBS_MAX: usize = 256;
-/// The longest summary or error of a job, in bytes.
+/// Maximum length of a job's summary or error, in bytes.
 pub const JOB_TEXT_BYTES_MAX: usize = 4_096;
 
-/// One change of the catalog.
+/// A change to the catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Change {
-    /// Names the cluster.
+    /// Sets the cluster name.
     SetCluster {
-        /// Its name.
+        /// The new name.
         name: String,
     },
-    /// A new shard; it owns nothing until data is moved to it or tables are made.
+    /// Adds a shard. It owns nothing until data is moved to it or tables are created.
     AddShard {
-        /// Its name, unique without regard to case.
+        /// The shard name; unique, case-insensitively.
         name: String,
-        /// The server that takes writes.
+        /// The server that accepts writes.
         primary: ServerAddress,
-        /// Servers that replicate it.
+        /// The replicas of the primary.
         replicas: Vec<ServerAddress>,
     },
-    /// A new shard that is [`Apart::Joining`] until everybody has heard of it and it has what all shards have.
+    /// Adds a shard as [`Apart::Joining`], until all proxies know it and its copies are complete.
     JoinShard {
-        /// Its name, unique without regard to case.
+        /// The shard name; unique, case-insensitively.
         name: String,
-        /// The server that takes writes.
+        /// The server that accepts writes.
         primary: ServerAddress,
-        /// Servers that replicate it.
+        /// The replicas of the primary.
         replicas: Vec<ServerAddress>,
     },
-    /// Whether a shard gets new data, and why not.
+    /// Sets a shard's status, which determines whether it accepts new data.
     SetApart {
-        /// The shard.
+        /// The shard to update.
         id: ShardId,
-        /// None when it gets data as all others.
+        /// The new status; `None` for a normal shard that accepts data.
         apart: Option<Apart>,
     },
-    /// Another name or other servers of a shard.
+    /// Changes a shard's name or servers.
     UpdateShard {
-        /// The shard.
+        /// The shard to update.
         id: ShardId,
-        /// Its name.
+        /// The new name.
         name: String,
-        /// The server that takes writes.
+        /// The server that accepts writes.
         primary: ServerAddress,
-        /// Servers that replicate it.
+        /// The replicas of the primary.
         replicas: Vec<ServerAddress>,
     },
-    /// Takes away a shard that owns nothing.
+    /// Removes a shard that owns nothing.
     RemoveShard {
-        /// The shard.
+        /// The shard to remove.
         id: ShardId,
     },
-    /// A new database.
+    /// Creates a database.
     CreateDatabase {
-        /// Its name.
+        /// The database name.
         name: String,
-        /// Where its single tables live; the shard that is home to the fewest databases when None.
+        /// The home shard; `None` picks the shard that is home to the fewest databases.
         home: Option<ShardId>,
-        /// Its default collation.
+        /// The default collation.
         collation: String,
     },
-    /// Another default collation.
+    /// Changes a database's default collation.
     AlterDatabase {
-        /// The database.
+        /// The database name.
         name: String,
-        /// Its default collation.
+        /// The new default collation.
         collation: String,
     },
-    /// Another home for the single tables that a database gets from now on.
+    /// Changes a database's home shard. Existing single tables do not move.
     SetHome {
-        /// The database.
+        /// The database name.
         name: String,
-        /// The shard.
+        /// The new home shard.
         home: ShardId,
     },
     /// Drops a database with its tables.
     DropDatabase {
-        /// The database.
+        /// The database name.
         name: String,
     },
-    /// A new table or view.
+    /// Creates a table or view.
     CreateTable {
-        /// What the servers say of it.
+        /// The definition, as the servers report it.
         table: TableDefinition,
-        /// How it is spread.
+        /// How to distribute the rows.
         sharding: TableSharding,
     },
-    /// Another definition of a table; its shard key stays.
+    /// Replaces a table's definition. The shard key cannot change.
     ReplaceTable {
-        /// Its database.
+        /// The database name.
         database: String,
-        /// Its name.
+        /// The table name.
         name: String,
         /// Columns in order.
         columns: Vec<Column>,
@@ -161,269 +160,269 @@ pub enum Change {
         /// Index of the AUTO_INCREMENT column.
         auto_increment: Option<usize>,
     },
-    /// Drops a table or view; its group goes with the group's last table.
+    /// Drops a table or view, and its colocation group if no other table uses it.
     DropTable {
-        /// Its database.
+        /// The database name.
         database: String,
-        /// Its name.
+        /// The table or view name.
         name: String,
     },
-    /// Another name, perhaps in another database. Its id and placement stay.
+    /// Renames a table, possibly into another database. Its id and placement are kept.
     RenameTable {
-        /// The database it is in.
+        /// The current database.
         database: String,
-        /// Its name.
+        /// The current table name.
         name: String,
-        /// The database it comes to.
+        /// The new database.
         to_database: String,
-        /// Its new name.
+        /// The new table name.
         to_name: String,
     },
-    /// Makes a table the global index of another one. Its rows are there already, or are brought from now on.
+    /// Registers a table as a global index of another. It is complete or will be backfilled.
     AddGlobalIndex {
-        /// The database of both.
+        /// The database of both tables.
         database: String,
-        /// The name of the table that holds it.
+        /// The name of the index table.
         name: String,
-        /// The table whose rows it finds; 0 is the one that was made last, by the same schema change.
+        /// The base table; 0 means the table most recently created by the same schema change.
         of: TableId,
-        /// What it is; the ids in it do not count.
+        /// The index definition. Its table ids are ignored.
         index: GlobalIndex,
-        /// Where its rows were put.
+        /// The placement that was used to distribute the index rows.
         placement: Placement,
     },
-    /// A global index has all rows.
+    /// Marks the backfill of a global index as complete.
     FillGlobalIndex {
-        /// The table that holds it.
+        /// The index table.
         table: TableId,
     },
-    /// A table is no global index any more.
+    /// Unregisters a global index.
     DropGlobalIndex {
-        /// The table that holds it.
+        /// The index table.
         table: TableId,
     },
-    /// All rules, in order.
+    /// Replaces the ordered list of table rules.
     SetRules(Vec<TableRule>),
     /// Adds or replaces a user.
     PutUser(User),
     /// Drops a user.
     DropUser {
-        /// The user.
+        /// The account name.
         name: String,
     },
-    /// Makes, changes and drops users, all or none, if they still are as they were seen.
+    /// Atomically creates, alters and drops users, if each is in its expected state.
     SetUsers(Vec<UserChange>),
-    /// Moves a database's guard on, if it is still where it was seen.
+    /// Changes the state of a database's guard (compare-and-set).
     SetGuard {
-        /// The database.
+        /// The database name.
         database: String,
-        /// The entry that was seen; None when it was off.
+        /// The expected guard; `None` if it is expected to be off.
         from: Option<Guard>,
         /// The next state.
         to: GuardState,
     },
-    /// A new job.
+    /// Creates a job.
     CreateJob {
-        /// What it does.
+        /// The kind of job.
         kind: JobKind,
-        /// Its plan in one line.
+        /// A one-line summary of the plan.
         summary: String,
-        /// The asker's clock, in seconds since 1970.
+        /// Unix time in seconds, by the caller's clock.
         created_unix_s: u64,
-        /// Its first state.
+        /// The initial state.
         state: JobState,
     },
-    /// Another state of a job, if it is still where it was seen.
+    /// Changes a job's state (compare-and-set).
     SetJob {
-        /// The job.
+        /// The job to update.
         id: JobId,
-        /// The epoch of the state that was seen.
+        /// The epoch of the expected state.
         from: Epoch,
-        /// The next one.
+        /// The new state.
         state: JobState,
     },
-    /// All moves of a job, or more of them: from here on the targets may hold their rows.
+    /// Starts some or all of a job's moves. From this epoch the targets may hold unowned rows.
     BeginMoves {
-        /// The job.
+        /// The job that owns the moves.
         job: JobId,
-        /// What goes where.
+        /// The moves to start.
         moves: Vec<NewMove>,
     },
-    /// Spreads the table of a job anew: from here on other shards may hold its rows.
+    /// Starts resharding a job's table. From this epoch other shards may hold unowned rows.
     BeginReshard {
-        /// The job.
+        /// The job that owns the reshard.
         job: JobId,
-        /// How it is to be spread.
+        /// The target distribution.
         sharding: TableSharding,
     },
-    /// Moves a move, or a table that is spread anew, on, if it is still where it was seen. When the
-    /// owner changes by it, the placement or the table's kind does in the same epoch.
+    /// Changes the state of a move or reshard (compare-and-set). On a cutover, the placement or
+    /// table kind changes in the same epoch.
     SetMove {
-        /// The move.
+        /// The move or reshard to update.
         id: MoveId,
-        /// The state that was seen, and its epoch.
+        /// The expected state and its epoch.
         from: (MoveState, Epoch),
-        /// The next state; None when nothing is left to be done.
+        /// The next state; `None` removes the completed move.
         to: Option<MoveState>,
     },
-    /// A new schema change, and its job. No shard has been touched.
+    /// Registers a schema change and its job, before any shard is modified.
     BeginSchemaChange(Box<NewSchemaChange>),
-    /// Another stage or driver of a schema change, if it is still where it was seen.
+    /// Changes the stage or driver of a schema change (compare-and-set).
     SetSchemaChange {
-        /// The change.
+        /// The schema change to update.
         id: MoveId,
-        /// The epoch of the stage that was seen.
+        /// The epoch of the expected stage.
         from: Epoch,
-        /// Who drives it from now on.
+        /// The incarnation that drives the change from this epoch.
         owner: Incarnation,
         /// The next stage.
         stage: SchemaStage,
-        /// What went wrong last.
+        /// The most recent error, if any.
         error: Option<String>,
     },
-    /// Ends a schema change. When it is done its changes of the catalog are made in the same epoch.
+    /// Ends a schema change. On success, its catalog changes are applied in the same epoch.
     EndSchemaChange {
-        /// The change.
+        /// The schema change to end.
         id: MoveId,
-        /// The epoch of the stage that was seen.
+        /// The epoch of the expected stage.
         from: Epoch,
-        /// How it has ended.
+        /// Whether the change was completed or undone.
         end: SchemaEnd,
-        /// What the shards say of it, made after its own changes.
+        /// Further changes derived from the shards, applied after the schema change's own.
         also: Vec<Change>,
-        /// Why, when it is not done.
+        /// The reason, if the change was undone.
         error: Option<String>,
     },
-    /// Holds up commits, if nobody does so yet.
+    /// Raises the commit barrier, unless one is already raised.
     RaiseBarrier {
-        /// Who asks for it.
+        /// The requesting incarnation.
         by: Incarnation,
     },
-    /// Lets commits go on, if the barrier is still the one that was seen.
+    /// Ends the commit barrier, if it is still the expected one.
     EndBarrier {
-        /// The epoch that made it.
+        /// The epoch that raised the barrier.
         since: Epoch,
     },
-    /// Locks tables for a session, if no other session's locks exclude it.
+    /// Locks tables for a session, unless another session holds conflicting locks.
     LockTables {
-        /// Who asks for it.
+        /// The requesting session.
         holder: LockHolder,
-        /// The tables.
+        /// The tables and their lock modes.
         tables: BTreeMap<TableId, LockMode>,
-        /// Nobody is to write anything.
+        /// Whether to take a global read lock, which blocks all writes.
         everything: bool,
     },
-    /// Gives the locks of a session up, if they are those that were seen.
+    /// Releases a session's table locks, if they are still the expected ones.
     UnlockTables {
-        /// Whose they are.
+        /// The session that holds the locks.
         holder: LockHolder,
-        /// The epoch that made them.
+        /// The epoch at which the locks were acquired.
         since: Epoch,
     },
-    /// Adds or replaces a user of the console.
+    /// Adds or replaces a console user.
     PutConsoleUser(ConsoleUser),
-    /// Drops a user of the console, and the user's tokens.
+    /// Drops a console user and that user's tokens.
     DropConsoleUser {
-        /// The user.
+        /// The user name.
         name: String,
     },
-    /// A new token.
+    /// Creates an API token.
     PutToken(ApiToken),
-    /// Ends a token.
+    /// Revokes an API token.
     DropToken {
-        /// The token.
+        /// The token id.
         id: String,
     },
-    /// Notes what somebody did.
+    /// Appends an event to the audit log.
     NoteAudit(AuditNote),
-    /// The primary of a shard is to be replaced: from here on no statement is sent there.
+    /// Starts replacing a shard's primary. From this epoch no statement is sent to the shard.
     BeginHandover {
-        /// The shard.
+        /// The shard whose primary is replaced.
         shard: ShardId,
-        /// The primary that was seen.
+        /// The expected current primary.
         primary: ServerAddress,
-        /// Why.
+        /// Failover or switchover.
         kind: HandoverKind,
     },
-    /// Another primary, in a handover that still stands; the old one is a replica from now on.
+    /// Promotes a replica during an active handover. The old primary becomes a replica.
     SetPrimary {
-        /// The shard.
+        /// The shard whose primary is replaced.
         shard: ShardId,
         /// The epoch of the handover.
         since: Epoch,
-        /// The primary that was seen.
+        /// The expected current primary.
         from: ServerAddress,
-        /// The new one, a replica of the shard.
+        /// The replica to promote.
         to: ServerAddress,
     },
-    /// Statements go to the shard's primary again, whichever it is.
+    /// Ends a handover, so that statements go to the shard's current primary again.
     EndHandover {
-        /// The shard.
+        /// The shard being handed over.
         shard: ShardId,
         /// The epoch of the handover.
         since: Epoch,
     },
-    /// Other replicas of a shard, if they are still those that were seen.
+    /// Replaces a shard's replica list (compare-and-set).
     SetReplicas {
-        /// The shard.
+        /// The shard to update.
         shard: ShardId,
-        /// Those that were seen.
+        /// The expected current replicas.
         from: Vec<ServerAddress>,
-        /// Those from now on.
+        /// The new replicas.
         to: Vec<ServerAddress>,
     },
-    /// What is done by itself when a primary is dead.
+    /// Sets what the supervisor does automatically when a primary fails.
     SetFailoverPolicy(FailoverPolicy),
-    /// Notes what the supervisor saw, decided, did, or did not.
+    /// Appends an entry to the supervisor's journal.
     NoteSupervision {
-        /// The shard.
+        /// The shard that the entry concerns.
         shard: ShardId,
-        /// When, in seconds since 1970.
+        /// Unix time in seconds.
         at_unix_s: u64,
-        /// What kind of note.
+        /// The kind of entry.
         kind: NoteKind,
-        /// What, for people.
+        /// The human-readable message.
         text: String,
     },
-    /// Writes a record, if it still is as it was seen.
+    /// Writes a record (compare-and-set).
     PutRecord {
-        /// Its kind.
+        /// The record kind.
         kind: String,
-        /// Its name among those of its kind.
+        /// The record name, unique within its kind.
         name: String,
-        /// The version that was seen; None when there was none.
+        /// The expected version; `None` if the record must not exist.
         from: Option<Epoch>,
-        /// What it says.
+        /// The record's content.
         text: String,
     },
-    /// Drops a record, if it still is as it was seen.
+    /// Drops a record (compare-and-set).
     DropRecord {
-        /// Its kind.
+        /// The record kind.
         kind: String,
-        /// Its name.
+        /// The record name.
         name: String,
-        /// The version that was seen.
+        /// The expected version.
         from: Epoch,
     },
-    /// The numbers of a table's AUTO_INCREMENT column go on from here, also when higher ones were given. Nobody may have
-    /// any of them left, so it is a part of a schema change that holds up the table.
+    /// Resets a table's AUTO_INCREMENT sequence, even below values already issued. No proxy may
+    /// still hold reserved values, so this runs within a schema change that blocks the table.
     RestartSequence {
         /// The table's database.
         database: String,
-        /// Its name.
+        /// The table name.
         name: String,
-        /// The next number.
+        /// The next value to issue.
         next: u64,
     },
-    /// Raises the cluster version, unless it is that high already. It cannot be undone.
+    /// Raises the cluster version, unless it is already that high. Irreversible.
     FinalizeUpgrade(Requires<2>, ClusterVersion),
-    /// Records the collations that columns really have. The schema change that makes it moves the
-    /// rows to their new shards first.
+    /// Records the actual collations of columns. The enclosing schema change first moves the rows
+    /// to their new shards.
     CorrectCollations(Requires<3>, CollationCorrection),
 }
 
 impl Change {
-    /// Whether plans depend on what it changes.
+    /// Whether the change invalidates cached query plans.
     fn concerns_plans(&self) -> bool {
         match self {
             Change::RaiseBarrier { .. }
@@ -481,40 +480,39 @@ impl Change {
     }
 }
 
-/// What becomes of one user.
+/// A compare-and-set update of one account.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserChange {
-    /// Its name.
+    /// The account name.
     pub name: String,
-    /// As it was seen; None when there was none.
+    /// The expected account; `None` if it must not exist.
     pub from: Option<Arc<User>>,
-    /// As it is to be; None drops it.
+    /// The new account; `None` drops it.
     pub to: Option<User>,
 }
 
-/// What a change did.
+/// The result of applying a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
-    /// The catalog's version after it.
+    /// The catalog epoch after the change.
     pub epoch: Epoch,
-    /// The shard that it made.
+    /// The shard that was added, if any.
     pub shard: Option<ShardId>,
-    /// The table that it made.
+    /// The table that was created, if any.
     pub table: Option<TableId>,
     /// The colocation group of that table.
     pub group: Option<GroupId>,
-    /// The job that it made.
+    /// The job that was created, if any.
     pub job: Option<JobId>,
-    /// The first of the moves that it began; the others follow in order.
+    /// The first move that was started, if any. The others have consecutive ids.
     pub first_move: Option<MoveId>,
 }
 
 impl Catalog {
-    /// Makes one change and raises the epoch by one. The same change on the same catalog
-    /// always gives the same catalog.
+    /// Applies one change and increments the epoch. Deterministic.
     ///
     /// # Errors
-    /// When the change is not valid; the catalog is then as it was.
+    /// The change is invalid; the catalog is left unchanged.
     pub fn apply(&mut self, change: &Change) -> Result<Applied, ChangeError> {
         let mut next = self.clone();
         let mut applied = next.step(change)?;
@@ -527,10 +525,10 @@ impl Catalog {
         Ok(applied)
     }
 
-    /// Whether a change could be made now.
+    /// Checks whether a change would be accepted, without applying it.
     ///
     /// # Errors
-    /// As [`Catalog::apply`].
+    /// The same as for [`Catalog::apply`].
     pub fn check(&self, change: &Change) -> Result<(), ChangeError> {
         self.clone().step(change).map(|_| ())
     }

@@ -1,5 +1,5 @@
-//! How texts become canonical under the built-in collations: folding, padding, and what
-//! a character set can hold. The servers' counterpart is in [`crate::predicate`].
+//! Canonical form of strings under the built-in collations: folding, padding and character set
+//! repertoire. [`crate::predicate::sql`] is the server-side counterpart.
 
 use crate::{
     key::{KeyCharset, KeyCollation},
@@ -14,11 +14,11 @@ const LATIN1_HIGH: [u16; 32] = [
     0x02DC, 0x2122, 0x0161, 0x203A, 0x0153, 0x009D, 0x017E, 0x0178,
 ];
 
-/// What every character beyond the Basic Multilingual Plane weighs under `general_ci`.
+/// The `general_ci` weight of every character outside the Basic Multilingual Plane.
 const REPLACEMENT: char = '\u{FFFD}';
 
-/// The character set and collation of a column by the collation's name on a server;
-/// None for those that [`crate::server_collation`] handles.
+/// Maps a collation name to its built-in character set and collation. Returns `None` for collations
+/// whose weights come from the servers.
 pub(crate) fn of_name(name: &str) -> Option<(KeyCharset, KeyCollation)> {
     use KeyCharset::{Ascii, Latin1, Utf8mb3, Utf8mb4};
     use KeyCollation::{AsciiCi, Bin, GeneralCi, NopadBin};
@@ -38,8 +38,8 @@ pub(crate) fn of_name(name: &str) -> Option<(KeyCharset, KeyCollation)> {
     })
 }
 
-/// The canonical bytes of `text`; None when the character set cannot hold it. Trailing
-/// spaces go where the collation pads.
+/// Returns the canonical bytes of `text`, or `None` if the character set cannot represent it. PAD
+/// SPACE collations drop trailing spaces.
 pub(crate) fn canonical(
     charset: KeyCharset,
     collation: KeyCollation,
@@ -64,7 +64,7 @@ pub(crate) fn canonical(
     })
 }
 
-/// Whether `bytes` are a canonical text that fits the column.
+/// Whether `bytes` is a canonical string that fits the column.
 pub(crate) fn is_canonical(
     charset: KeyCharset,
     collation: KeyCollation,
@@ -80,7 +80,7 @@ pub(crate) fn is_canonical(
         && canonical(charset, collation, text).is_some_and(|canonical| canonical == bytes)
 }
 
-/// Whether a character set that is a part of Unicode's UTF-8 holds the character.
+/// Whether the character set can represent the character.
 fn holds(charset: KeyCharset, character: char) -> bool {
     match charset {
         KeyCharset::Ascii => character.is_ascii(),
@@ -90,8 +90,8 @@ fn holds(charset: KeyCharset, character: char) -> bool {
     }
 }
 
-/// The one character that stands for all that equal `character` under `general_ci`; its
-/// code point is their weight.
+/// Returns the representative of all characters that equal `character` under `general_ci`. Its code
+/// point is their weight.
 pub(crate) fn fold(character: char) -> char {
     let Ok(code) = u16::try_from(u32::from(character)) else { return REPLACEMENT };
     match GENERAL_CI.binary_search_by_key(&code, |(from, _)| *from) {
@@ -100,7 +100,7 @@ pub(crate) fn fold(character: char) -> char {
     }
 }
 
-/// The byte of a character in the servers' latin1.
+/// Encodes a character in MySQL's latin1.
 fn latin1_byte(character: char) -> Option<u8> {
     let code = u16::try_from(u32::from(character)).ok()?;
     match u8::try_from(code) {

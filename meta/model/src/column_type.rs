@@ -1,5 +1,5 @@
-//! From a column's definition to its [`KeyType`], or to the reason why the column cannot
-//! be a shard key and what to declare instead.
+//! Derives a [`KeyType`] from a column definition, or explains why the column cannot be a shard key
+//! and what to declare instead.
 
 use crate::{
     catalog::Column,
@@ -17,30 +17,30 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("column '{column}' cannot be a shard key: {reason}; {fix}")]
 pub struct KeyTypeError {
-    /// The column.
+    /// The column name.
     pub column: String,
-    /// What is wrong with it.
+    /// Why the column is unsuitable.
     pub reason: String,
-    /// What to do instead.
+    /// The suggested remedy.
     pub fix: String,
 }
 
 impl KeyType {
-    /// The key type of a column.
+    /// Returns the key type of a column.
     ///
     /// # Errors
-    /// When the column is nullable or generated, or its type cannot be a shard key.
+    /// The column is nullable or generated, or its type cannot be a shard key.
     pub fn of_column(column: &Column) -> Result<KeyType, KeyTypeError> {
         let refuse = |reason: String, fix: &str| {
             Err(KeyTypeError { column: column.name.clone(), reason, fix: fix.to_owned() })
         };
         if column.nullable {
-            return refuse("it can be NULL".to_owned(), "declare it NOT NULL");
+            return refuse("it is nullable".to_owned(), "declare it NOT NULL");
         }
         if column.generated {
             return refuse(
-                "it is a generated column, so INSERT does not say its value".to_owned(),
-                "make it an ordinary column that the application fills",
+                "it is a generated column, so INSERT does not supply its value".to_owned(),
+                "declare it as an ordinary column that the application sets",
             );
         }
         let column_type = column.column_type.trim().to_ascii_lowercase();
@@ -70,7 +70,6 @@ impl KeyType {
     }
 }
 
-/// What to declare instead of a type that cannot be a key.
 fn fix_for(type_name: &str) -> &'static str {
     match type_name {
         "float" | "double" | "real" => "declare it DECIMAL or an integer type",
@@ -120,7 +119,7 @@ fn text(parsed: &TypeText<'_>, name: Option<&str>) -> Result<KeyType, Refused> {
     }
     let padded_char = parsed.name == "char";
     match name.and_then(collation::of_name) {
-        // Servers compare a NO PAD CHAR without padding and sort it with.
+        // Servers compare a NO PAD CHAR without padding, but sort it with padding.
         Some((_, KeyCollation::NopadBin)) if padded_char => {}
         Some((charset, collation)) => {
             return Ok(KeyType::Text { charset, collation, chars_max, padded_char });
@@ -144,13 +143,13 @@ fn binary(parsed: &TypeText<'_>) -> Result<KeyType, Refused> {
     Ok(KeyType::Binary { bytes_max, fixed: parsed.name == "binary" })
 }
 
-/// A type as `information_schema.columns.column_type` prints it, taken apart.
+/// A parsed `information_schema.columns.column_type` value.
 struct TypeText<'a> {
-    /// `bigint`, `varchar` ...
+    /// The type name, such as `bigint` or `varchar`.
     name: &'a str,
-    /// What stands in the parentheses; empty when that is not numbers.
+    /// The parenthesized arguments; empty if they are not numbers.
     numbers: SmallVec<[u32; 2]>,
-    /// What follows: `unsigned zerofill`.
+    /// Trailing attributes, such as `unsigned zerofill`.
     attributes: &'a str,
 }
 
@@ -172,7 +171,7 @@ impl<'a> TypeText<'a> {
         self.attributes.split_ascii_whitespace().any(|word| word == attribute)
     }
 
-    /// Digits of the fraction of a second.
+    /// Returns the fractional seconds precision.
     fn fsp(&self) -> u8 {
         self.numbers.first().and_then(|n| u8::try_from(*n).ok()).unwrap_or(0).min(6)
     }

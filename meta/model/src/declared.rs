@@ -1,5 +1,5 @@
-//! What CREATE TABLE declares: a table's definition and how it is to be spread, with
-//! names resolved to shards and bounds already canonical. The grammar is the router's.
+//! The table definition and distribution that CREATE TABLE declares, with shard names resolved and
+//! bounds in canonical form. The router parses the syntax.
 
 use crate::{
     catalog::{Column, UniqueKey},
@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 /// A new table, as the servers describe it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TableDefinition {
-    /// Its database.
+    /// The database name.
     pub database: String,
-    /// Its name.
+    /// The table name.
     pub name: String,
     /// Columns in order.
     pub columns: Vec<Column>,
@@ -31,7 +31,7 @@ pub struct TableDefinition {
     pub definer: Option<Definer>,
 }
 
-/// How a new table is spread.
+/// How a new table is distributed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TableSharding {
     /// `SHARD BY ..`.
@@ -45,33 +45,33 @@ pub enum TableSharding {
     },
     /// `BROADCAST`.
     Broadcast,
-    /// `SINGLE`; on its database's home shard unless one is named.
+    /// `SINGLE`: all rows on one shard.
     Single {
-        /// That shard.
+        /// The shard; `None` for the database's home shard.
         shard: Option<ShardId>,
     },
 }
 
-/// A table that another is colocated with.
+/// The table named in a COLOCATE clause.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ColocateWith {
-    /// Its database.
+    /// The database name.
     pub database: String,
-    /// Its name.
+    /// The table name.
     pub table: String,
 }
 
 /// The sharding function of a new table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum ShardingFunction {
-    /// Slots, spread evenly over all shards.
+    /// Hash slots, distributed evenly over all shards that accept data.
     Hash,
-    /// Intervals; empty for one interval of everything on the home shard (and with COLOCATE).
+    /// Key ranges. If empty, the home shard owns all keys, or COLOCATE supplies the ranges.
     Range {
-        /// Ascending.
+        /// The ranges, in ascending order.
         units: Vec<RangeUnit>,
     },
-    /// Values; with neither units nor default, everything on the home shard.
+    /// Value lists. With neither units nor a default, the home shard owns all keys.
     List {
         /// Sets of keys and their owners.
         units: Vec<ListUnit>,
@@ -83,8 +83,8 @@ pub enum ShardingFunction {
 /// `VALUES IN (..) ON shard`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ListUnit {
-    /// The keys.
+    /// The listed keys.
     pub keys: Vec<Key>,
-    /// The owner.
+    /// The shard that owns the keys.
     pub shard: ShardId,
 }

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 /// Whose privileges apply to the statements inside a view or routine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SqlSecurity {
-    /// Those of the account that defined it.
+    /// The privileges of the account that defined the object.
     Definer,
-    /// Those of the account that uses it.
+    /// The privileges of the account that uses the object.
     Invoker,
 }
 

@@ -1,26 +1,26 @@
-//! What stored functions use. Servers keep their texts; statements that call one are planned by this. A
-//! [record](crate::record) has all functions of one name, by their databases.
+//! Dependencies of stored functions, used to plan statements that call them. The servers store the
+//! function bodies. One catalog record holds all functions of one name, keyed by database.
 
 use crate::{catalog::Catalog, change::Change, definer::Definer};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The kind of these records.
+/// The record kind for stored functions.
 pub const KIND: &str = "functions";
 
-/// What the body of one function names: too much rather than too little.
+/// A conservative superset of what a function body references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Uses {
-    /// Tables, each behind its database.
+    /// Referenced tables, as (database, table).
     pub tables: BTreeSet<(String, String)>,
-    /// What it calls, likewise; the servers' own functions too.
+    /// Called functions, as (database, name), including built-in functions.
     pub calls: BTreeSet<(String, String)>,
     /// Names that may be columns, in lower case.
     pub columns: BTreeSet<String>,
-    /// It may look at any column.
+    /// Whether the function may read any column.
     pub all_columns: bool,
-    /// It may say something else on each server.
+    /// Whether the function may return different results on different servers.
     pub is_volatile: bool,
     /// None while it is being replaced, and if Shardline 0.2 or earlier created it. The invoker's
     /// privileges apply then.
@@ -29,7 +29,7 @@ pub struct Uses {
 }
 
 impl Uses {
-    /// Adds what another one uses.
+    /// Merges in the dependencies of another function.
     pub fn extend(&mut self, other: Uses) {
         self.tables.extend(other.tables);
         self.calls.extend(other.calls);
@@ -40,17 +40,17 @@ impl Uses {
 }
 
 impl Catalog {
-    /// Whether any stored function is known.
+    /// Whether the catalog records any stored function.
     pub fn has_functions(&self) -> bool {
         self.records.contains_key(KIND)
     }
 
-    /// What a function uses; None where there is none. The case of its name does not matter.
+    /// Returns a function's dependencies, or `None` if it is unknown. `name` is case-insensitive.
     pub fn function(&self, database: &str, name: &str) -> Option<Uses> {
         self.functions_named(&name.to_lowercase()).remove(database)
     }
 
-    /// The change after which a function uses this, or is not known; None where there is nothing to change.
+    /// Builds the change that records `uses`, or removes the function. `None` if it is a no-op.
     pub fn with_function(&self, database: &str, name: &str, uses: Option<Uses>) -> Option<Change> {
         let (kind, name) = (KIND.to_owned(), name.to_lowercase());
         let from = self.records.get(KIND).and_then(|all| all.get(&name)).map(|one| one.version);

@@ -1,5 +1,5 @@
-//! Global indexes: tables of the cluster's own that are spread by the indexed columns and hold, for each row of
-//! another table, the columns by which it is found there. They name no shard, so rows may move.
+//! Global secondary indexes: cluster-managed tables, sharded by the indexed columns, that store the
+//! primary key and shard key of each base table row. They store no shard ids, so rows can move.
 
 use crate::{
     catalog::{Catalog, Column, Table, UniqueKey},
@@ -9,47 +9,47 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The largest number of global indexes of a table.
+/// Maximum number of global indexes per table.
 pub const GLOBAL_INDEXES_MAX: usize = 16;
 
-/// One global index.
+/// A global secondary index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GlobalIndex {
-    /// The table that holds it: columns `k1`, `k2` .. for what is indexed, then `p1`, `p2` .. for what is kept.
+    /// The index table: columns `k1`, `k2`, ... for `columns`, then `p1`, `p2`, ... for `kept`.
     pub table: TableId,
-    /// The table whose rows it finds.
+    /// The base table.
     pub of: TableId,
-    /// Its name.
+    /// The index name.
     pub name: String,
-    /// Whether no two rows may have the same values.
+    /// Whether the index is unique.
     pub unique: bool,
-    /// The indexed columns. Rows with a NULL in one of them are not in it.
+    /// The indexed columns. Rows with a NULL in any of them have no index entry.
     pub columns: Vec<String>,
-    /// The table's primary key and shard key, each column once.
+    /// The base table's primary key and shard key columns, without duplicates.
     pub kept: Vec<String>,
-    /// Rows that were there before it are still being brought: it has every change since, and not all rows.
+    /// Whether the backfill is running: the index receives all new changes but may lack old rows.
     pub filling: bool,
 }
 
 impl GlobalIndex {
-    /// What of the table is in it, with the names that it has there: first the indexed columns.
+    /// Returns (base column, index table column) pairs, indexed columns first.
     pub fn pairs(&self) -> impl Iterator<Item = (&String, String)> {
         let keys = self.columns.iter().enumerate().map(|(at, name)| (name, format!("k{}", at + 1)));
         let kept = self.kept.iter().enumerate().map(|(at, name)| (name, format!("p{}", at + 1)));
         keys.chain(kept)
     }
 
-    /// The key of the table that it keeps unique.
+    /// Returns the index as a unique key of the base table.
     pub fn key(&self) -> UniqueKey {
         UniqueKey { name: self.name.clone(), columns: self.columns.clone() }
     }
 
-    /// Whether no two rows of the table have the same values.
+    /// Whether uniqueness holds for all rows: the index is unique and fully backfilled.
     pub fn keeps_apart(&self) -> bool {
         self.unique && !self.filling
     }
 
-    /// How many of its columns, the first ones, tell the entry of one row. While it is filled another row may have the values.
+    /// Returns how many leading columns identify a row's entry. A backfill may have duplicates.
     pub fn telling(&self) -> usize {
         match self.keeps_apart() {
             true => self.columns.len(),
@@ -57,7 +57,7 @@ impl GlobalIndex {
         }
     }
 
-    /// The names in it of what tells its rows apart.
+    /// Returns the primary key columns of the index table.
     pub fn primary_key(&self) -> Vec<String> {
         let all =
             if self.unique { self.columns.len() } else { self.columns.len() + self.kept.len() };
@@ -65,7 +65,7 @@ impl GlobalIndex {
     }
 }
 
-/// The columns of a table that a global index of it keeps beside the indexed ones; None without a primary key.
+/// Returns the key columns that a global index stores per row; `None` without a primary key.
 pub fn kept_columns(table: &Table) -> Option<Vec<String>> {
     let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY")?;
     let mut kept = primary.columns.clone();
@@ -77,7 +77,7 @@ pub fn kept_columns(table: &Table) -> Option<Vec<String>> {
     Some(kept)
 }
 
-/// Whether values of a column can be in a global index: they are compared by its placement.
+/// Whether a column can be in a global index, whose placement must compare its values.
 pub fn can_be_indexed(column: &Column) -> bool {
     let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
     kind != Some("timestamp")
@@ -86,22 +86,22 @@ pub fn can_be_indexed(column: &Column) -> bool {
 }
 
 impl Catalog {
-    /// The global indexes of a table.
+    /// Returns the global indexes of a table.
     pub fn global_indexes_of(&self, table: TableId) -> impl Iterator<Item = &Arc<GlobalIndex>> {
         self.global_indexes.values().filter(move |index| index.of == table)
     }
 
-    /// Those of a table that keep its rows apart.
+    /// Returns the table's global indexes that are unique and fully backfilled.
     pub fn keys_over_shards(&self, table: TableId) -> impl Iterator<Item = &Arc<GlobalIndex>> {
         self.global_indexes_of(table).filter(|index| index.keeps_apart())
     }
 
-    /// The index of a table and a name.
+    /// Looks up a table's global index by case-insensitive name.
     pub fn global_index(&self, table: &Table, name: &str) -> Option<&Arc<GlobalIndex>> {
         self.global_indexes_of(table.id).find(|index| index.name.eq_ignore_ascii_case(name))
     }
 
-    /// Whether a table is a global index.
+    /// Whether the table is the index table of a global index.
     pub fn is_global_index(&self, table: TableId) -> bool {
         self.global_indexes.contains_key(&table)
     }

@@ -1,22 +1,22 @@
-//! The guard of a database: whether writers check locks, and whether transactions may write
-//! on several shards. What moves it along is in the proxies; here is what the catalog says,
-//! and which step may follow which.
+//! The per-database guard, which determines whether writers check locks and whether transactions
+//! may write to multiple shards. This defines the states and valid transitions; the proxies drive
+//! them.
 
 use crate::id::Epoch;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What the catalog says of a database.
+/// The state of a database's guard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GuardState {
-    /// Writers do not check; no distributed writes.
+    /// Writers do not check locks; distributed writes are not allowed.
     #[default]
     Off,
-    /// Writers check; no distributed writes yet.
+    /// Writers check locks; distributed writes are not allowed yet.
     Raising,
-    /// Writers check; distributed writes run.
+    /// Writers check locks; distributed writes are allowed.
     On,
-    /// Writers check; no distributed writes any more.
+    /// Writers check locks; new distributed writes are not allowed.
     Lowering,
 }
 
@@ -29,8 +29,8 @@ impl GuardState {
         }
     }
 
-    /// Whether a transaction may write on a second shard. Otherwise the proxy raises the
-    /// guard first, and waits.
+    /// Whether a transaction may write to a second shard. If not, the proxy raises the guard and
+    /// waits.
     pub fn allows_distributed(self) -> bool {
         match self {
             GuardState::On => true,
@@ -38,8 +38,8 @@ impl GuardState {
         }
     }
 
-    /// Whether this state may follow `before`. Off comes after Lowering alone: locks may be
-    /// there in every other state.
+    /// Whether this state may follow `before`. Only `Lowering` leads to `Off`, because locks may
+    /// exist in the other states.
     pub fn may_follow(self, before: GuardState) -> bool {
         match (before, self) {
             (GuardState::Off, GuardState::Raising)
@@ -65,17 +65,17 @@ impl fmt::Display for GuardState {
     }
 }
 
-/// An entry of the catalog: never [`GuardState::Off`], which is the absence of an entry.
+/// A guard in the catalog. [`GuardState::Off`] is represented by having no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Guard {
-    /// The state.
+    /// The current state.
     pub state: GuardState,
-    /// The epoch that made it. A proxy that acknowledges it uses no older state any more.
+    /// The epoch that set the state. A proxy that acknowledges it uses no older state.
     pub since: Epoch,
 }
 
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} since {}", self.state, self.since)
+        write!(f, "{} (since epoch {})", self.state, self.since)
     }
 }

@@ -1,22 +1,22 @@
-//! The hash function of shard keys: `slot = CRC32(canonical text) MOD 16384`.
+//! The shard key hash function: `slot = CRC32(canonical text) MOD 16384`.
 //!
-//! CRC-32 is the one of IEEE 802.3 (zlib, and SQL's `CRC32()`). **Frozen**: data lies where
-//! this function says, so it never changes. The canonical text of a value is
+//! CRC-32 is the IEEE 802.3 variant (zlib, and SQL's `CRC32()`). **Frozen**: this function
+//! determines where existing data is stored, so it must never change.
 //!
 //! | column | canonical text |
 //! |---|---|
-//! | integer, YEAR | decimal digits, `-` before a negative one: `0`, `-17` |
-//! | DECIMAL(p,s) | digits with all `s` of the fraction: `-0.50` |
+//! | integer, YEAR | decimal digits, with `-` if negative: `0`, `-17` |
+//! | DECIMAL(p,s) | digits with all `s` fractional digits: `-0.50` |
 //! | text `_bin` | the bytes: UTF-8, or latin1 for latin1; no trailing spaces under PAD SPACE |
 //! | text `general_ci` | two big-endian bytes for each character's weight |
 //! | text `ascii_general_ci` | upper case |
 //! | text, any other collation | the server's weight string, without the weights of trailing spaces; on MariaDB its first level |
 //! | VARBINARY, BINARY | the bytes, BINARY at full length |
 //! | UUID | `8-4-4-4-12` digits in lower case |
-//! | DATE, DATETIME, TIME | `2026-01-31`, `2026-01-31 23:59:59.000`, `-01:02:03` with all digits of the fraction |
+//! | DATE, DATETIME, TIME | `2026-01-31`, `2026-01-31 23:59:59.000`, `-01:02:03` with all fractional digits |
 //!
-//! A key of several columns is each part as `<byte length>:<text>`, concatenated. Test
-//! vectors are in this file's tests; [`crate::predicate`] has the same in SQL.
+//! A composite key concatenates its parts, each as `<byte length>:<text>`. The tests contain frozen
+//! vectors; [`crate::predicate::slot_sql`] is the SQL equivalent.
 
 use crate::{
     key::{KeyCollation, KeyPart, KeyType},
@@ -25,8 +25,8 @@ use crate::{
 };
 use std::fmt::Write as _;
 
-/// The canonical text of a key: what is hashed. `types` are the key columns' types, as
-/// many as there are parts.
+/// Returns the canonical text of a key, which is the input of the hash. `types` has one entry per
+/// key part.
 pub fn canonical_text(key: &[KeyPart], types: &[KeyType]) -> Vec<u8> {
     let mut text = Vec::new();
     match (key, types) {
@@ -45,7 +45,7 @@ pub fn canonical_text(key: &[KeyPart], types: &[KeyType]) -> Vec<u8> {
     text
 }
 
-/// The slot of a key. One integer, and one binary or `_bin` text, cost no allocation.
+/// Returns a key's slot. Does not allocate for a single integer, binary or `_bin` column.
 pub fn slot_of(key: &[KeyPart], types: &[KeyType]) -> Slot {
     match (key, types) {
         ([KeyPart::Integer(value)], [_]) => {
@@ -62,16 +62,16 @@ pub fn slot_of(key: &[KeyPart], types: &[KeyType]) -> Slot {
     }
 }
 
-/// The slot of a canonical text.
+/// Returns the slot of a canonical text.
 pub fn slot_of_text(text: &[u8]) -> Slot {
     let slot = crc32fast::hash(text) % u32::from(SLOTS);
     Slot(u16::try_from(slot).unwrap_or_default())
 }
 
-/// Digits and sign of the longest `i128`.
+/// Maximum length of an `i128` in decimal, including the sign.
 const INTEGER_DIGITS: usize = 40;
 
-/// Decimal digits without allocation.
+/// Formats an integer in decimal without allocating.
 fn integer_text(value: i128, digits: &mut [u8; INTEGER_DIGITS]) -> &[u8] {
     let mut start = INTEGER_DIGITS;
     let mut rest = value.unsigned_abs();
@@ -115,8 +115,8 @@ fn part_text(part: &KeyPart, key_type: &KeyType, text: &mut Vec<u8>) {
     }
 }
 
-/// `general_ci`: the canonical bytes are UTF-8 of characters whose code point is the
-/// weight; the server's `WEIGHT_STRING` has each as two bytes.
+/// Appends `general_ci` weights. The canonical bytes are UTF-8 whose code points are the weights;
+/// the server's `WEIGHT_STRING` encodes each in two bytes.
 fn weight_text(bytes: &[u8], text: &mut Vec<u8>) {
     for character in String::from_utf8_lossy(bytes).chars() {
         let weight = u16::try_from(u32::from(character)).unwrap_or(0xFFFD);
@@ -124,7 +124,7 @@ fn weight_text(bytes: &[u8], text: &mut Vec<u8>) {
     }
 }
 
-/// A decimal with all digits of its scale.
+/// Formats a decimal with all fractional digits of its scale.
 pub(crate) fn decimal_text(unscaled: i128, key_type: &KeyType) -> String {
     let scale = match key_type {
         KeyType::Decimal { scale, .. } => *scale,

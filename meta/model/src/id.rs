@@ -19,12 +19,12 @@ macro_rules! number_id {
 }
 
 number_id!(
-    /// A shard: a replica group that holds a part of the data. Displayed as `s1`; the
-    /// catalog gives out 1, 2, 3 ... and never gives a number out twice.
+    /// Identifies a shard: a replica group that stores part of the data. Displayed as `s1`. The
+    /// catalog assigns ids from 1 and never reuses them.
     ShardId(u32), "s"
 );
 number_id!(
-    /// A table, stable over renames.
+    /// Identifies a table. Stable across renames.
     TableId(u64), "t"
 );
 number_id!(
@@ -36,19 +36,19 @@ number_id!(
     ProxyId(u32), "p"
 );
 number_id!(
-    /// One life of one proxy, from a lease to its end. The metadata service gives out 1, 2,
-    /// 3 ... and never gives a number out twice.
+    /// One lifetime of a proxy, from the grant of a lease to its end. The metadata service assigns
+    /// numbers from 1 and never reuses them.
     Incarnation(u64), "i"
 );
 number_id!(
-    /// Long work of the cluster. The catalog gives out 1, 2, 3 ... and never gives a number out twice.
+    /// Identifies a long-running job. The catalog assigns ids from 1 and never reuses them.
     JobId(u64), "j"
 );
 number_id!(
-    /// Units on their way from one shard to another; never given out twice.
+    /// Identifies a move, reshard or schema change. Never reused.
     MoveId(u64), "m"
 );
 number_id!(
-    /// The version of the catalog; every change is one new epoch.
+    /// The version of the catalog. Every change increments it.
     Epoch(u64), "e"
 );

@@ -1,5 +1,5 @@
-//! Shard keys: which column types can be keys, and the canonical form of a value, on
-//! which the proxy and the servers' SQL agree.
+//! Shard keys: the supported column types, and the canonical form of a value, on which the proxy
+//! and the server-side SQL agree.
 
 use crate::{
     collation,
@@ -10,10 +10,10 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, fmt};
 
-/// The type of one shard-key column, as far as placement needs to know it.
+/// The properties of a shard-key column's type that placement depends on.
 ///
-/// Shard-key columns are NOT NULL. Types that are not here cannot be shard keys
-/// (FLOAT, TIMESTAMP, ENUM, JSON, TEXT).
+/// Shard-key columns are NOT NULL. Types not listed here (FLOAT, TIMESTAMP, ENUM, JSON, TEXT)
+/// cannot be shard keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum KeyType {
     /// TINYINT to BIGINT, YEAR, BOOL.
@@ -25,18 +25,18 @@ pub enum KeyType {
     },
     /// DECIMAL(precision, scale).
     Decimal {
-        /// Digits in all, at most [`DECIMAL_DIGITS_MAX`].
+        /// Total number of digits, at most [`DECIMAL_DIGITS_MAX`].
         precision: u8,
         /// Digits after the point.
         scale: u8,
-        /// No negative values.
+        /// Whether the column is UNSIGNED.
         unsigned: bool,
     },
     /// CHAR and VARCHAR under a collation that this crate implements.
     Text {
-        /// What the column can hold and how its bytes look.
+        /// The column's character set.
         charset: KeyCharset,
-        /// Which texts are equal.
+        /// The column's collation.
         collation: KeyCollation,
         /// Length in characters.
         chars_max: u32,
@@ -54,12 +54,12 @@ pub enum KeyType {
     Date,
     /// DATETIME(fsp).
     DateTime {
-        /// Digits of the fraction of a second.
+        /// Fractional seconds precision, 0 to 6.
         fsp: u8,
     },
     /// TIME(fsp).
     Time {
-        /// Digits of the fraction of a second.
+        /// Fractional seconds precision, 0 to 6.
         fsp: u8,
     },
     /// MariaDB's UUID.
@@ -86,17 +86,17 @@ impl CollatedType {
     }
 }
 
-/// The longest DECIMAL that can be a key, in digits: what an `i128` holds.
+/// Maximum precision of a DECIMAL key; the most digits that fit an `i128`.
 pub const DECIMAL_DIGITS_MAX: u8 = 38;
-/// The longest text key, in characters.
+/// Maximum length of a string key, in characters.
 pub const TEXT_CHARS_MAX: u32 = 1_024;
-/// The longest binary key, in bytes.
+/// Maximum length of a binary key, in bytes.
 pub const BINARY_BYTES_MAX: u32 = 3_072;
-/// The smallest YEAR that is accepted as a key; 0000 is not, and one or two digits mean
-/// another year than they say. No other integer type starts above zero.
+/// The smallest YEAR accepted as a key. 0000 is rejected, and 1 or 2 digits denote a different
+/// year. No other integer type has a positive minimum.
 pub(crate) const YEAR_MIN: i128 = 1_901;
 
-/// The character set of a text key column; each has the characters of those before it.
+/// The character set of a string key column. Each is a superset of the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum KeyCharset {
     /// `ascii`.
@@ -115,7 +115,7 @@ pub enum KeyCollation {
     /// `utf8mb4_bin`, `utf8mb3_bin`, `latin1_bin`, `ascii_bin`: code points (bytes for
     /// latin1), PAD SPACE.
     Bin,
-    /// `utf8mb4_nopad_bin`, `utf8mb4_0900_bin` and their kin: code points, NO PAD.
+    /// `utf8mb4_0900_bin` and the `_nopad_bin` collations: code points, NO PAD.
     NopadBin,
     /// `utf8mb4_general_ci`, `utf8mb3_general_ci`: simple case and accent folding, PAD SPACE.
     GeneralCi,
@@ -123,8 +123,7 @@ pub enum KeyCollation {
     AsciiCi,
 }
 
-/// A literal of a statement or a parameter of a prepared one, before it is converted
-/// to a shard-key column's type.
+/// A SQL literal or prepared statement parameter, before conversion to a shard-key column's type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Literal<'a> {
     /// SQL NULL.
@@ -139,8 +138,7 @@ pub enum Literal<'a> {
     /// is UTF-8, or the caller transcoded it (a text of ASCII alone is safe in any). Raw
     /// bytes that are not UTF-8 come as [`Literal::Bytes`].
     Text(std::borrow::Cow<'a, str>),
-    /// A character string with other than ASCII characters in a character set that is not UTF-8: which
-    /// key it is cannot be told.
+    /// A non-ASCII string in a character set other than UTF-8. Its key cannot be determined.
     Encoded(std::borrow::Cow<'a, [u8]>),
     /// A hexadecimal or bit literal, `_binary'..'`, or a binary parameter.
     Bytes(std::borrow::Cow<'a, [u8]>),
@@ -148,7 +146,7 @@ pub enum Literal<'a> {
     Temporal(std::borrow::Cow<'a, str>),
 }
 
-/// What a literal is converted for: it decides what a lossy conversion means.
+/// The context of a literal, which determines the conversion rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUse {
     /// `key = literal` in a predicate: the comparison rules of the server apply.
@@ -157,15 +155,15 @@ pub enum KeyUse {
     Store,
 }
 
-/// Why a literal gives no canonical key.
+/// Why a literal has no canonical key value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The literal is NULL: it equals no key and cannot be stored in one.
     #[error("the value is NULL")]
     Null,
-    /// The literal would be changed by conversion to the column (rounded, truncated,
-    /// clipped, parsed leniently), so its place cannot be told from its text.
-    #[error("the value {value} is not exactly of the type {column_type}")]
+    /// Conversion to the column type would alter the literal (round, truncate, clip or parse it
+    /// leniently), so its shard cannot be determined from the SQL text.
+    #[error("the value {value} does not convert exactly to type {column_type}")]
     Inexact {
         /// The literal as text.
         value: String,
@@ -183,22 +181,22 @@ pub enum KeyPart {
     Integer(i128),
     /// A decimal as its unscaled integer, at the column's scale.
     Decimal(i128),
-    /// A text as its collation sees it: folded (one representative character for all that
-    /// are equal), trailing pad removed; in UTF-8, or the column's bytes for latin1.
+    /// A string folded by its collation (equal characters map to one representative), without
+    /// trailing padding. UTF-8, or the column's bytes for latin1.
     Text(Vec<u8>),
-    /// Bytes, at full length for BINARY(n); those of a UUID as they are written.
+    /// Bytes, padded to full length for BINARY(n). UUID bytes are in textual order.
     Bytes(Vec<u8>),
-    /// DATE, DATETIME, TIME: microseconds on the type's own axis ([`crate::temporal`]).
+    /// DATE, DATETIME, TIME: microseconds in an order-preserving packed form.
     Temporal(i64),
     /// A value of [`KeyType::Collated`].
     Collated(Requires<3>, Box<CollatedText>),
 }
 
-/// A whole shard key: one part for each key column, in declared order.
+/// A complete shard key: one part per key column, in declared order.
 pub type Key = smallvec::SmallVec<[KeyPart; 2]>;
 
 impl KeyType {
-    /// The order of the column for two canonical values of it, padding included.
+    /// Compares two canonical values in the column's sort order, including padding.
     pub fn compare(&self, left: &KeyPart, right: &KeyPart) -> Ordering {
         match (self, left, right) {
             (KeyType::Text { collation, .. }, KeyPart::Text(left), KeyPart::Text(right)) => {
@@ -216,8 +214,8 @@ impl KeyType {
         }
     }
 
-    /// Whether keys of the two types can share a colocation group: equal values have the
-    /// same canonical text, so they have the same place.
+    /// Whether keys of the two types can share a colocation group: equal values must have the same
+    /// canonical text, and therefore the same shard.
     pub fn colocates_with(&self, other: &KeyType) -> bool {
         match (self, other) {
             (KeyType::Integer { .. }, KeyType::Integer { .. })
@@ -252,7 +250,7 @@ impl KeyType {
         }
     }
 
-    /// A type that holds the values of this one and of one that [colocates](Self::colocates_with) with it.
+    /// Widens this type to cover `other`, which must [colocate](Self::colocates_with) with it.
     pub fn covering(&self, other: &KeyType) -> KeyType {
         let mut wide = self.clone();
         match (&mut wide, other) {
@@ -281,7 +279,7 @@ impl KeyType {
         wide
     }
 
-    /// Whether every value of a column stays as it is when the column gets the type `new`.
+    /// Whether changing a column to type `new` preserves every value.
     pub fn fits_into(&self, new: &KeyType) -> bool {
         let is_padded = |one: &KeyType| {
             matches!(
@@ -293,7 +291,7 @@ impl KeyType {
         self.colocates_with(new) && new.covering(self) == *new && is_padded(self) == is_padded(new)
     }
 
-    /// Whether it is CHAR or VARCHAR.
+    /// Whether the type is CHAR or VARCHAR.
     pub fn is_string(&self) -> bool {
         matches!(self, KeyType::Text { .. } | KeyType::Collated(..))
     }
@@ -359,7 +357,7 @@ impl KeyCharset {
     }
 }
 
-/// PAD SPACE: the shorter text is compared as if it ended in spaces.
+/// Compares under PAD SPACE: the shorter string is extended with spaces.
 fn compare_padded(left: &[u8], right: &[u8]) -> Ordering {
     let common = left.len().min(right.len());
     left[..common].cmp(&right[..common]).then_with(|| match (&left[common..], &right[common..]) {
@@ -369,7 +367,7 @@ fn compare_padded(left: &[u8], right: &[u8]) -> Ordering {
     })
 }
 
-/// The order of `rest` against as many spaces.
+/// Compares `rest` with a string of spaces of the same length.
 fn compare_with_spaces(rest: &[u8]) -> Ordering {
     rest.iter().find(|byte| **byte != b' ').map_or(Ordering::Equal, |byte| byte.cmp(&b' '))
 }

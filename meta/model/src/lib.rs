@@ -1,10 +1,10 @@
-//! The pure domain of Shardline: identifiers, shard keys and sharding functions,
-//! placements, the catalog and its validation. No I/O, no clock, no randomness: the
-//! metadata service, the proxies and the rebalancer all call the same functions.
+//! Shardline's domain model: identifiers, shard keys, sharding functions, placements, and the
+//! catalog with its validation. No I/O, clock or randomness: the metadata service, the proxies and
+//! the rebalancer all call the same functions.
 //!
-//! The function from a key to its shard exists once, here: a literal becomes a
-//! [`key::KeyPart`] ([`canonical`]), a key becomes a slot ([`hash`]), and a
-//! [`placement::Placement`] says the owner; [`predicate`] says the same in SQL.
+//! This crate has the only mapping from key to shard: a literal becomes a [`key::KeyPart`], a key
+//! hashes to a slot ([`hash::slot_of`]), and a [`placement::Placement`] gives the owner.
+//! [`predicate::sql`] expresses the same mapping in SQL.
 
 pub mod access;
 mod apply;

@@ -1,4 +1,4 @@
-//! Reading the catalog: tables, columns, shards and key types by name or id.
+//! Catalog lookups: tables, columns, shards and key types by name or id.
 
 use crate::{
     catalog::{Apart, Catalog, ColocationGroup, Column, Shard, Sharding, Table, TableKind},
@@ -11,17 +11,17 @@ use crate::{
 use std::sync::Arc;
 
 impl Catalog {
-    /// A table by its full name (case-sensitive, as on the servers).
+    /// Looks up a table by its qualified name (case-sensitive, as on the servers).
     pub fn table(&self, database: &str, name: &str) -> Option<&Arc<Table>> {
         self.databases.get(database)?.tables.get(name)
     }
 
-    /// A table by its id. It looks through all tables.
+    /// Looks up a table by id, with a linear scan of all tables.
     pub fn table_by_id(&self, id: TableId) -> Option<&Arc<Table>> {
         self.tables().find(|table| table.id == id)
     }
 
-    /// Every table, by database and name.
+    /// Returns all tables, ordered by database and name.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.databases.values().flat_map(|database| database.tables.values())
     }
@@ -31,64 +31,64 @@ impl Catalog {
         self.shards.get(&shard).map_or_else(|| shard.to_string(), |found| found.name.clone())
     }
 
-    /// A shard by its name (without regard to case, as statements write it).
+    /// Looks up a shard by case-insensitive name.
     pub fn shard_named(&self, name: &str) -> Option<&Arc<Shard>> {
         self.shards.values().find(|shard| shard.name.eq_ignore_ascii_case(name))
     }
 
-    /// The state of a database's guard; Off for a database that is not there.
+    /// Returns the state of a database's guard; `Off` for an unknown database.
     pub fn guard(&self, database: &str) -> GuardState {
         self.guards.get(database).map_or(GuardState::Off, |guard| guard.state)
     }
 
-    /// Moves of units of a group.
+    /// Returns the active moves in a colocation group.
     pub fn moves_of_group(&self, group: GroupId) -> impl Iterator<Item = &Arc<UnitMove>> {
         self.moves.values().filter(move |one| one.group == group)
     }
 
-    /// One of the moves of units of a group; None when all of it rests.
+    /// Returns any one active move in a colocation group; `None` if there is none.
     pub fn move_of_group(&self, group: GroupId) -> Option<&Arc<UnitMove>> {
         self.moves_of_group(group).next()
     }
 
-    /// The ids of the shards that new data may go to, ascending.
+    /// Returns the ids of the shards that accept new data, in ascending order.
     pub fn open_shards(&self) -> Vec<ShardId> {
         self.shards.keys().filter(|id| !self.apart.contains_key(id)).copied().collect()
     }
 
-    /// Whether a shard is so new that nobody asks it anything yet.
+    /// Whether the shard is still being added and serves no queries.
     pub fn is_joining(&self, shard: ShardId) -> bool {
         self.apart.get(&shard) == Some(&Apart::Joining)
     }
 
-    /// Whether a shard is there to compute, and has no rows of its own.
+    /// Whether the shard is a compute node, which owns no rows.
     pub fn is_computing(&self, shard: ShardId) -> bool {
         self.apart.get(&shard) == Some(&Apart::Computing)
     }
 
-    /// How many shards are there for rows.
+    /// Returns the number of shards, excluding compute nodes.
     pub fn shards_for_rows(&self) -> usize {
         self.shards.keys().filter(|shard| !self.is_computing(**shard)).count()
     }
 
-    /// The ids of all shards, ascending.
+    /// Returns the ids of all shards, in ascending order.
     pub fn shard_ids(&self) -> Vec<ShardId> {
         self.shards.keys().copied().collect()
     }
 }
 
 impl Table {
-    /// A column by its name, without regard to case.
+    /// Looks up a column by case-insensitive name.
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.column_index(name).and_then(|index| self.columns.get(index))
     }
 
-    /// The index of a column by its name, without regard to case.
+    /// Returns the index of a column by case-insensitive name.
     pub fn column_index(&self, name: &str) -> Option<usize> {
         column_index(&self.columns, name)
     }
 
-    /// How it is spread, when it is a sharded table.
+    /// Returns the shard key and group; `None` unless the table is sharded.
     pub fn sharding(&self) -> Option<&Sharding> {
         match &self.kind {
             TableKind::Sharded(sharding) => Some(sharding),
@@ -96,12 +96,12 @@ impl Table {
         }
     }
 
-    /// Its colocation group, when it is a sharded table.
+    /// Returns the colocation group; `None` unless the table is sharded.
     pub fn group<'a>(&self, catalog: &'a Catalog) -> Option<&'a Arc<ColocationGroup>> {
         catalog.groups.get(&self.sharding()?.group)
     }
 
-    /// The names of its shard-key columns, in order; empty unless it is sharded.
+    /// Returns the shard-key column names in order; empty unless the table is sharded.
     pub fn key_column_names(&self) -> Vec<&str> {
         let indexes = self.sharding().map_or(&[][..], |sharding| &sharding.key_columns);
         indexes
@@ -111,8 +111,8 @@ impl Table {
             .collect()
     }
 
-    /// The types of its own shard-key columns, in order (those of the group's first table
-    /// may be wider or narrower); empty unless it is sharded.
+    /// Returns the types of this table's shard-key columns in order, which may differ in width from
+    /// the group's. Empty unless the table is sharded.
     ///
     /// # Errors
     /// Never for a table of a valid catalog.
@@ -126,7 +126,7 @@ impl Table {
     }
 }
 
-/// The index of a column by its name, without regard to case.
+/// Returns the index of a column by case-insensitive name.
 pub(crate) fn column_index(columns: &[Column], name: &str) -> Option<usize> {
     let exact = columns.iter().position(|column| column.name.eq_ignore_ascii_case(name));
     exact.or_else(|| {
@@ -135,7 +135,7 @@ pub(crate) fn column_index(columns: &[Column], name: &str) -> Option<usize> {
     })
 }
 
-/// The position of a name in a list, without regard to case.
+/// Returns the position of a name in a list, compared case-insensitively.
 pub(crate) fn position_of_name(names: &[String], name: &str) -> Option<usize> {
     names.iter().position(|found| found.to_lowercase() == name.to_lowercase())
 }

@@ -1,7 +1,6 @@
-//! Units on their way from one shard to another, and the jobs that they belong to, as the
-//! catalog has them. What drives them along is elsewhere; here is which step may follow which, who owns
-//! the units meanwhile, and which shard holds rows that are not its own. Progress is not
-//! here: each change is an epoch, by which every proxy plans anew.
+//! Catalog state of unit moves and their jobs: the valid transitions, which shard owns the units in
+//! each state, and which may hold unowned rows. The rebalancer drives the moves. Progress is not
+//! stored here, because each change is a new epoch that makes every proxy replan.
 
 use crate::{
     id::{Epoch, GroupId, Incarnation, JobId, MoveId, ShardId, TableId},
@@ -10,60 +9,60 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fmt, time::Duration};
 
-/// Units that go from one shard to another.
+/// A move of units from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnitMove {
-    /// Its id.
+    /// The move id.
     pub id: MoveId,
-    /// The job it is part of.
+    /// The job that owns the move.
     pub job: JobId,
-    /// The group whose placement it changes.
+    /// The colocation group whose placement changes.
     pub group: GroupId,
-    /// What goes.
+    /// The units to move.
     pub units: Units,
-    /// Its owner before.
+    /// The source shard.
     pub from: ShardId,
-    /// Its owner afterwards.
+    /// The target shard.
     pub to: ShardId,
-    /// How far it is.
+    /// The current state.
     pub state: MoveState,
-    /// The epoch that made the state. A proxy that acknowledges it uses no older one any more.
+    /// The epoch that set the state. A proxy that acknowledges it uses no older state.
     pub since: Epoch,
-    /// The epoch that made the owner; 0 when the move has not changed it yet. A snapshot of the owner
-    /// from before may lack rows.
+    /// The epoch of the last ownership change; 0 before the first cutover. An older snapshot of the
+    /// owner may lack rows.
     pub owned_since: Epoch,
-    /// Holds in a row that ended without a change of its owner; see [`hold_max`].
+    /// Consecutive holds that were released without a cutover; see [`hold_max`].
     #[serde(default)]
     pub released: u32,
 }
 
-/// How long statements may wait for a change of owners when so many holds before were released without one:
-/// half a second for the first three, then longer and longer, up to two. Where every message takes long, as on
-/// machines without a free core, half a second is never enough.
+/// Returns how long statements may wait for a cutover after `released` consecutive holds ended
+/// without one: 500 ms for the first three holds, then 1.5x longer each time, up to 2 s. When every
+/// message is slow, as on a machine with no idle core, 500 ms is never enough.
 pub fn hold_max(released: u32) -> Duration {
     let longer = released.saturating_sub(2).min(8);
     (Duration::from_millis(500) * 3_u32.pow(longer) / 2_u32.pow(longer)).min(Duration::from_secs(2))
 }
 
-/// How far a move is.
+/// The state of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MoveState {
     /// `from` owns the units; `to` may hold copies of their rows.
     Incoming,
-    /// As Incoming, and new statements on the units wait.
+    /// Like `Incoming`, but new statements on the units wait for the cutover.
     Held,
-    /// `to` owns the units; `from` still holds their rows, which follow those of `to`.
+    /// `to` owns the units; `from` keeps their rows current by reverse replication.
     Outgoing,
-    /// As Outgoing, and new statements on the units wait: the way back is prepared.
+    /// Like `Outgoing`, but new statements on the units wait for the rollback.
     HeldBack,
-    /// `to` owns the units for good; `from` loses their rows.
+    /// `to` owns the units permanently; their rows are being deleted from `from`.
     Purging,
-    /// `from` owns the units for good; `to` loses the copies of their rows.
+    /// `from` owns the units permanently; the copies are being deleted from `to`.
     Clearing,
 }
 
 impl MoveState {
-    /// Whether this state may follow `before`; None is that the move is not there any more.
+    /// Whether `next` may follow `before`. `None` means that the move is removed.
     pub fn may_follow(next: Option<MoveState>, before: MoveState) -> bool {
         use MoveState::{Clearing, Held, HeldBack, Incoming, Outgoing, Purging};
         match before {
@@ -86,7 +85,7 @@ impl MoveState {
         }
     }
 
-    /// The state that ends the hold and leaves the owner; the state itself when it holds nothing.
+    /// Returns the state after releasing the hold without a cutover; `self` if there is no hold.
     pub fn released(self) -> MoveState {
         match self {
             MoveState::Held => MoveState::Incoming,
@@ -98,7 +97,7 @@ impl MoveState {
         }
     }
 
-    /// How many holds have ended without a change of owners when this state follows `before`, where so many had.
+    /// Returns the updated count of released holds for the transition from `before` to `self`.
     pub(crate) fn holds_released(self, before: MoveState, released: u32) -> u32 {
         if self.is_owned_by_source() != before.is_owned_by_source() {
             return 0;
@@ -106,7 +105,7 @@ impl MoveState {
         released.saturating_add(u32::from(before.holds()))
     }
 
-    /// Whether the shard that the units come from owns them.
+    /// Whether the source shard owns the units.
     pub fn is_owned_by_source(self) -> bool {
         match self {
             MoveState::Incoming | MoveState::Held | MoveState::Clearing => true,
@@ -129,133 +128,133 @@ impl fmt::Display for MoveState {
 }
 
 impl UnitMove {
-    /// The shard that owns the units.
+    /// Returns the shard that owns the units.
     pub fn owner(&self) -> ShardId {
         if self.state.is_owned_by_source() { self.from } else { self.to }
     }
 
-    /// The shard that may hold rows of the units without owning them.
+    /// Returns the shard that may hold unowned rows of the units.
     pub fn stranger(&self) -> ShardId {
         if self.state.is_owned_by_source() { self.to } else { self.from }
     }
 }
 
-/// A move as it is asked for.
+/// A request to start a move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMove {
-    /// The group whose placement it changes.
+    /// The colocation group whose placement changes.
     pub group: GroupId,
-    /// What goes; all of it is owned by `from`.
+    /// The units to move, all of which `from` must own.
     pub units: Units,
-    /// Its owner now.
+    /// The source shard.
     pub from: ShardId,
-    /// Its owner afterwards.
+    /// The target shard.
     pub to: ShardId,
 }
 
-/// Long work that the cluster runs and survives restarts.
+/// A long-running cluster operation that survives restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Its id.
+    /// The job id.
     pub id: JobId,
-    /// What it does.
+    /// The kind of job.
     pub kind: JobKind,
-    /// Its plan in one line, for people.
+    /// A human-readable, one-line summary of the plan.
     pub summary: String,
-    /// When it was made, in seconds since 1970, by the clock of whoever made it.
+    /// Creation time as Unix time in seconds, by the creator's clock.
     pub created_unix_s: u64,
-    /// What changes on the way.
+    /// The mutable state.
     pub state: JobState,
-    /// The epoch that made the state.
+    /// The epoch that set the state.
     pub since: Epoch,
 }
 
-/// What a job does.
+/// The kind of work that a job performs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobKind {
-    /// Units of groups go from shard to shard.
+    /// Moves units of colocation groups between shards.
     Partial,
-    /// The definition of something changes on all shards.
+    /// Applies a schema change on all shards.
     Schema,
-    /// A table is spread anew.
+    /// Reshards a table.
     Full {
-        /// The table.
+        /// The table to reshard.
         table: TableId,
     },
 }
 
-/// What people want of a job.
+/// The state of a job that the operator has requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wish {
-    /// To go on, up to and including this.
+    /// Run up to and including the given stage.
     GoOn(Until),
-    /// To stand still; changes are not followed meanwhile.
+    /// Pause. Changes are not replicated while the job is paused.
     Pause,
-    /// To be given up. What has changed its owner goes back.
+    /// Cancel the job, and roll back any units already cut over.
     Cancel,
-    /// Everything back to where it was.
+    /// Return all units to their source shards.
     RollBack,
-    /// Nothing goes back any more.
+    /// Finalize the job, after which it cannot be rolled back.
     Finish,
 }
 
-/// How far a job goes by itself.
+/// How far a job runs without operator action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Until {
-    /// Everything could change its owner.
+    /// Until all units are ready for cutover.
     Ready,
-    /// Everything has changed its owner, and could go back.
+    /// Until all units are cut over. Rollback is still possible.
     Moved,
 }
 
-/// What changes while a job runs, at its steps only.
+/// The mutable state of a job, updated only at step boundaries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobState {
-    /// How far it is.
+    /// The current phase.
     pub phase: JobPhase,
-    /// How far it is to go.
+    /// The state that the operator has requested.
     pub wish: Wish,
-    /// The life of the proxy that drives it.
+    /// The proxy incarnation that drives the job, if any.
     pub owner: Option<Incarnation>,
-    /// How fast it may be.
+    /// The job's rate limits.
     pub throttle: Throttle,
-    /// What went wrong last.
+    /// The most recent error, if any.
     pub last_error: Option<String>,
 }
 
-/// How far a job is.
+/// The phase of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JobPhase {
-    /// Nothing has been done.
+    /// Not started.
     Planned,
-    /// Checks before the first row.
+    /// Running checks before the copy starts.
     Preparing,
-    /// Rows are copied.
+    /// Copying rows.
     Copying,
-    /// Changes are followed.
+    /// Applying the changes made since the copy.
     CatchingUp,
-    /// Both sides are compared.
+    /// Comparing source and target.
     Verifying,
-    /// It waits for the cutover.
+    /// Waiting for the cutover.
     Ready,
-    /// Units change their owner.
+    /// Transferring ownership of the units.
     Cutover,
-    /// Everything is moved and could go back.
+    /// All units are cut over; rollback is still possible.
     Watching,
-    /// Done; nothing goes back.
+    /// Complete; rollback is not possible.
     Finished,
-    /// Stopped by a person.
+    /// Paused by the operator.
     Paused,
-    /// Stopped by an error; it can be tried again.
+    /// Stopped by an error; can be retried.
     Failed,
-    /// Given up before anything was moved.
+    /// Cancelled before any cutover.
     Cancelled,
-    /// Everything is where it was.
+    /// All changes were rolled back.
     RolledBack,
 }
 
 impl JobPhase {
-    /// Whether nothing follows. Such a job has no moves.
+    /// Whether the phase is final. A job in a final phase has no moves.
     pub fn is_over(self) -> bool {
         match self {
             JobPhase::Finished | JobPhase::Cancelled | JobPhase::RolledBack => true,
@@ -293,16 +292,16 @@ impl fmt::Display for JobPhase {
     }
 }
 
-/// How fast a job may be; None is no limit of its own.
+/// Rate limits of a job. `None` means that the job sets no limit of its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Throttle {
-    /// Megabytes a second.
+    /// Maximum copy rate, in MB/s.
     pub max_mbps: Option<u32>,
-    /// Replicas behind by more slow it down, in milliseconds; ten seconds when None.
+    /// Replica lag above which the job slows down, in milliseconds; `None` means 10 s.
     pub lag_max_ms: Option<u32>,
-    /// Clients whose statements take longer at their 99th percentile slow it down, in milliseconds; twice as
-    /// long as before the copy when None.
+    /// Client p99 latency above which the job slows down, in milliseconds. `None` means 1.5x the
+    /// baseline measured without the copy, and at least 1 ms above it.
     pub p99_max_ms: Option<u32>,
-    /// From which minute of the day (UTC) until before which it may run.
+    /// Daily window in which the job may run: start and exclusive end, in minutes of the UTC day.
     pub window: Option<(u16, u16)>,
 }

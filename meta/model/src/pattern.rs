@@ -1,4 +1,4 @@
-//! Patterns with `%` and `_`, as LIKE and GRANT have them.
+//! Wildcard patterns with `%` and `_`, as in LIKE and GRANT.
 
 enum Part {
     Letter(char),
@@ -6,7 +6,7 @@ enum Part {
     Any,
 }
 
-/// Whether all of a text fits a pattern: `%` stands for any letters, `_` for one, and what follows a `\\` for itself.
+/// Whether all of `text` matches: `%` is any string, `_` is one character, and `\` escapes.
 pub fn fits(pattern: &str, text: &str) -> bool {
     let mut letters = pattern.chars();
     let mut parts = Vec::new();
@@ -18,7 +18,7 @@ pub fn fits(pattern: &str, text: &str) -> bool {
             letter => Part::Letter(letter),
         });
     }
-    // Whether the parts so far fit the first so many letters of the text.
+    // `reached[n]`: whether the parts so far match the first `n` characters of the text.
     let mut reached = vec![true];
     reached.resize(text.chars().count() + 1, false);
     for part in parts {

@@ -16,21 +16,21 @@ use std::{
     ops::Bound,
 };
 
-/// How many slots the hash space of a colocation group is cut into.
+/// Number of hash slots in a colocation group.
 pub const SLOTS: u16 = 16_384;
 
 /// A hash slot, `0..SLOTS`: `CRC32(canonical key) MOD 16384`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Slot(pub u16);
 
-/// Which shard owns which part of the key space. Every key has exactly one owner, except
-/// that a list without DEFAULT and a range without MAXVALUE leave keys without one (the
-/// statement is refused as the server refuses a row without partition).
+/// Maps the key space to shards. Every key has exactly one owner, except that a list without
+/// DEFAULT or a range without MAXVALUE leaves some keys unowned. Such rows are rejected, as MySQL
+/// rejects a row that fits no partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
-    /// Slots.
+    /// Hash slots.
     Hash(SlotMap),
-    /// Intervals in ascending order; each reaches up to its bound, exclusive.
+    /// Intervals in ascending order, each with an exclusive upper bound.
     Range(Vec<RangeUnit>),
     /// Value sets.
     List(ListMap),
@@ -44,22 +44,22 @@ pub struct SlotMap {
     runs: Vec<SlotRun>,
 }
 
-/// Slots in a row with one owner.
+/// Consecutive slots with one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRun {
-    /// The slot after the last one; the run starts where the one before ends.
+    /// Exclusive end of the run, which starts at the end of the previous run.
     pub end: u16,
-    /// The owner.
+    /// The shard that owns the slots.
     pub shard: ShardId,
 }
 
-/// Why runs are not a slot map.
+/// A list of runs that is not a valid slot map.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("slot runs do not ascend to {SLOTS}: run {index} ends at {end}")]
+#[error("slot ranges must ascend to {SLOTS}, but range {index} ends at {end}")]
 pub struct SlotRunsError {
-    /// The first run that is wrong.
+    /// The index of the first invalid run.
     pub index: usize,
-    /// Where it ends.
+    /// The end of that run.
     pub end: u16,
 }
 
@@ -68,7 +68,7 @@ pub struct SlotRunsError {
 pub struct RangeUnit {
     /// Exclusive upper bound; None is MAXVALUE.
     pub less_than: Option<Key>,
-    /// The owner.
+    /// The shard that owns the interval.
     pub shard: ShardId,
 }
 
@@ -82,8 +82,8 @@ pub struct ListMap {
     pub default: Option<ShardId>,
 }
 
-/// Hash slots spread evenly: run `i` of `n` is the slots from `i * SLOTS / n`. None without
-/// shards; shards beyond the number of slots get none.
+/// Distributes the slots evenly: run `i` of `n` starts at slot `i * SLOTS / n`. Returns `None` if
+/// `shards` is empty. With more shards than slots, some shards get none.
 pub fn even_hash(shards: &[ShardId]) -> Option<Placement> {
     let count = u64::try_from(shards.len()).ok().filter(|count| *count > 0)?;
     let runs = (1..=count).zip(shards).map(|(index, shard)| {
@@ -96,8 +96,8 @@ pub fn even_hash(shards: &[ShardId]) -> Option<Placement> {
 }
 
 impl Placement {
-    /// The owner of a key; `types` are the key columns' types. None when the key is in no
-    /// unit, or when `key` has not as many parts as there are key columns.
+    /// Returns the owner of a key; `types` are the key column types. Returns `None` if the key is
+    /// in no unit, or has the wrong number of parts.
     pub fn owner(&self, key: &[KeyPart], types: &[KeyType]) -> Option<ShardId> {
         if key.is_empty() || key.len() != types.len() {
             return None;
@@ -115,7 +115,7 @@ impl Placement {
         }
     }
 
-    /// The shards that own anything, without repetition.
+    /// Returns the shards that own at least one unit.
     pub fn shards(&self) -> BTreeSet<ShardId> {
         match self {
             Placement::Hash(map) => map.runs.iter().map(|run| run.shard).collect(),
@@ -124,7 +124,7 @@ impl Placement {
         }
     }
 
-    /// The one shard that all slots are on, if it is so.
+    /// Returns the owner of all slots, if this is a hash placement on a single shard.
     pub fn owner_of_all(&self) -> Option<ShardId> {
         match self {
             Placement::Hash(map) if map.runs.len() == 1 => Some(map.runs[0].shard),
@@ -132,8 +132,8 @@ impl Placement {
         }
     }
 
-    /// The shards that may own keys whose **first** part lies between two bounds (for
-    /// BETWEEN, `<`, `>` on the first key column): no owner of such a key is missing.
+    /// Returns a superset of the shards that own keys whose **first** part lies between two bounds
+    /// (for BETWEEN, `<` and `>` on the first key column).
     pub fn owners_of_range(
         &self,
         lower: Bound<&KeyPart>,
@@ -192,7 +192,7 @@ impl Interval<'_> {
             (Some(start), Bound::Included(upper)) => {
                 self.key_type.compare(start, upper) != Ordering::Greater
             }
-            // With more columns the keys of `start`'s own first part lie at or above it too.
+            // Composite keys with the same first part as `start` are not below it either.
             (Some(start), Bound::Excluded(upper)) => {
                 self.key_type.compare(start, upper) == Ordering::Less
             }
@@ -202,8 +202,8 @@ impl Interval<'_> {
             (Some(end), Bound::Included(lower) | Bound::Excluded(lower)) => {
                 match self.key_type.compare(end, lower) {
                     Ordering::Greater => true,
-                    // With one column the bound itself is outside; with more, smaller second
-                    // parts under the same first part are inside.
+                    // With one column, the bound itself is excluded. With more, keys with the same
+                    // first part and a smaller second part are included.
                     Ordering::Equal => columns > 1 && matches!(self.lower, Bound::Included(_)),
                     Ordering::Less => false,
                 }
@@ -213,7 +213,7 @@ impl Interval<'_> {
     }
 }
 
-/// The order of two keys: by the first column, then the second, and so on.
+/// Compares two keys lexicographically, column by column.
 pub fn compare_keys(left: &[KeyPart], right: &[KeyPart], types: &[KeyType]) -> Ordering {
     let mut parts = types.iter().zip(left.iter().zip(right));
     parts
@@ -225,7 +225,7 @@ pub fn compare_keys(left: &[KeyPart], right: &[KeyPart], types: &[KeyType]) -> O
 }
 
 impl SlotMap {
-    /// A map from one owner for each slot; None unless there are [`SLOTS`] of them.
+    /// Builds a map from one owner per slot; `None` unless there are exactly [`SLOTS`] owners.
     pub fn from_owners(owners: &[ShardId]) -> Option<SlotMap> {
         if owners.len() != usize::from(SLOTS) {
             return None;
@@ -237,22 +237,22 @@ impl SlotMap {
         Some(map)
     }
 
-    /// The owner of a slot.
+    /// Returns the owner of a slot.
     ///
     /// # Panics
-    /// When the slot is not below [`SLOTS`].
+    /// If the slot is not below [`SLOTS`].
     pub fn owner(&self, slot: Slot) -> ShardId {
         assert!(slot.0 < SLOTS, "slot {} does not exist", slot.0);
         let index = self.runs.partition_point(|run| run.end <= slot.0);
         self.runs[index].shard
     }
 
-    /// The runs in order.
+    /// Returns the runs in slot order.
     pub fn runs(&self) -> &[SlotRun] {
         &self.runs
     }
 
-    /// One owner for each slot; index = slot.
+    /// Returns the owner of each slot, indexed by slot.
     pub fn owners(&self) -> Vec<ShardId> {
         let mut owners = Vec::with_capacity(usize::from(SLOTS));
         for run in &self.runs {
@@ -261,8 +261,7 @@ impl SlotMap {
         owners
     }
 
-    /// Appends a run, joined to the last when it has the same owner; an empty run is
-    /// dropped.
+    /// Appends a run, merging it with the last one if they share an owner. Ignores empty runs.
     fn push(&mut self, run: SlotRun) {
         match self.runs.last_mut() {
             Some(last) if last.end >= run.end => {}
@@ -299,7 +298,7 @@ impl From<SlotMap> for Vec<SlotRun> {
     }
 }
 
-/// A map with keys that are no strings, as a list of pairs (JSON has only string keys).
+/// Serializes a map as a list of pairs, because JSON allows only string keys.
 mod key_pairs {
     use super::{BTreeMap, Key, ShardId};
     use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -1,12 +1,11 @@
-//! Placements in SQL: an expression that is true exactly for the rows that a shard owns,
-//! for MariaDB and MySQL alike. It does not depend on the session's character set, SQL
-//! mode or time zone. Column names are the table's; they are quoted here.
+//! Renders placements as SQL predicates that are true exactly for the rows that a shard owns. They
+//! work on MariaDB and MySQL, under any session character set, SQL mode or time zone. Column names
+//! are passed unquoted.
 //!
-//! The canonical text of a column, so that it agrees with [`crate::hash`]:
-//! integers and decimals are added to zero (ZEROFILL prints zeros in front), texts lose
-//! trailing spaces where the collation pads,
-//! `general_ci` texts become `WEIGHT_STRING`, everything else is the column itself. Parts of a
-//! key of several columns are cast to BINARY so that character sets do not mix.
+//! Each column is reduced to the text that [`crate::hash::canonical_text`] produces. Integers and
+//! decimals get `+ 0` (ZEROFILL prints leading zeros), PAD SPACE strings are right-trimmed,
+//! `general_ci` strings become `WEIGHT_STRING`, and other columns are used as they are. Parts of a
+//! composite key are cast to BINARY so that character sets do not mix.
 
 use crate::{
     hash,
@@ -18,14 +17,14 @@ use crate::{
 };
 use data_encoding::HEXUPPER;
 
-/// An SQL condition that is true exactly for the rows of `shard`; `columns` and `types` are
-/// the table's key columns. In parentheses, so that it can stand beside AND.
+/// Returns a parenthesized SQL predicate that is true exactly for the rows that `shard` owns.
+/// `columns` and `types` describe the table's key columns.
 pub fn sql(placement: &Placement, types: &[KeyType], columns: &[&str], shard: ShardId) -> String {
     let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
     sql_of(placement, types, &columns, shard)
 }
 
-/// [`sql`] of columns that are SQL already, such as a qualified name.
+/// Like [`sql`], but `columns` are SQL expressions, such as qualified names.
 pub fn sql_of(
     placement: &Placement,
     types: &[KeyType],
@@ -48,14 +47,14 @@ pub fn owner_sql(placement: &Placement, types: &[KeyType], columns: &[String]) -
     format!("CASE{} ELSE -1 END", placement.shards().into_iter().map(case).collect::<String>())
 }
 
-/// An SQL condition that is true exactly for the rows of the units, and never NULL; `columns`
-/// and `types` are the table's key columns. In parentheses.
+/// Returns a parenthesized SQL predicate that is true exactly for the rows of the units, and never
+/// NULL. `columns` and `types` describe the table's key columns.
 pub fn units_sql(units: &Units, types: &[KeyType], columns: &[&str]) -> String {
     let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
     units_sql_of(units, types, &columns)
 }
 
-/// [`units_sql`] of columns that are SQL already, such as a qualified name.
+/// Like [`units_sql`], but `columns` are SQL expressions, such as qualified names.
 pub fn units_sql_of(units: &Units, types: &[KeyType], columns: &[String]) -> String {
     match units {
         Units::Slots(runs) => {
@@ -79,13 +78,13 @@ pub fn units_sql_of(units: &Units, types: &[KeyType], columns: &[String]) -> Str
     }
 }
 
-/// The SQL expression of a row's slot: `(CRC32(..) MOD 16384)`.
+/// Returns the SQL expression for a row's slot: `(CRC32(..) MOD 16384)`.
 pub fn slot_sql(types: &[KeyType], columns: &[&str]) -> String {
     let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
     slot_expression(types, &columns)
 }
 
-/// A canonical value as an SQL literal that compares with its column as the value itself.
+/// Renders a canonical value as an SQL literal that compares correctly with its column.
 pub fn literal_sql(part: &KeyPart, key_type: &KeyType) -> String {
     match part {
         KeyPart::Integer(value) => value.to_string(),
@@ -161,7 +160,7 @@ fn text_expression(key_type: &KeyType, column: &str) -> String {
             string.collation.hash_sql(&format!("RTRIM({column})"))
         }
         KeyType::Collated(_, string) => string.collation.hash_sql(column),
-        // As BINARY it is its bytes.
+        // A cast to BINARY would give the raw bytes instead of the text form.
         KeyType::Uuid => format!("CONVERT({column} USING latin1)"),
         KeyType::Binary { .. }
         | KeyType::Date
@@ -180,7 +179,7 @@ fn range_condition(
     let mut start: Option<String> = None;
     let mut index = 0;
     while index < units.len() {
-        // Neighbouring units of one owner are one interval.
+        // Merge adjacent units that have the same owner.
         let owner = units[index].shard;
         while units.get(index + 1).is_some_and(|next| next.shard == owner) {
             index += 1;
@@ -198,7 +197,7 @@ fn range_condition(
     any_of(&conditions)
 }
 
-/// From `start` on and below `end`; None for everything.
+/// Returns the predicate for `start <= row < end`; `None` if both are unbounded.
 fn interval_condition(start: Option<&str>, end: Option<&str>, row: &str) -> Option<String> {
     match (start, end) {
         (None, None) => None,
@@ -210,7 +209,7 @@ fn interval_condition(start: Option<&str>, end: Option<&str>, row: &str) -> Opti
 
 fn list_condition(map: &ListMap, types: &[KeyType], columns: &[String], shard: ShardId) -> String {
     let is_default = map.default == Some(shard);
-    // The shard of DEFAULT has everything but the others' values.
+    // The DEFAULT shard owns every value that is not listed for another shard.
     let values: Vec<String> = map
         .values
         .iter()

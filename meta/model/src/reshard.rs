@@ -1,7 +1,6 @@
-//! A table that is spread anew: another key, another function, other units, or another kind of table. As
-//! the catalog has it: where its rows are now, where they will be, and how far that is. The rows stay in
-//! the same table of the servers; a shard may hold copies that it does not own, as with
-//! [`crate::moves::UnitMove`], whose states it goes through.
+//! Catalog state of a reshard, which changes a table's shard key, sharding function, units or kind.
+//! Rows stay in the same physical table, so a shard may hold unowned copies. A reshard goes through
+//! the same states as a [`crate::moves::UnitMove`].
 
 use crate::{
     catalog::{Catalog, Table, TableKind},
@@ -14,54 +13,54 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 
-/// The largest number of pairs of shards that rows may go between: those of 12 shards.
+/// Maximum number of (source, target) shard pairs in a reshard; enough for 12 shards.
 pub const RESHARD_PAIRS_MAX: usize = 132;
 
-/// A table on its way from one spread to another.
+/// A table that is being resharded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reshard {
-    /// Its id, of the same numbers as those of moves.
+    /// The reshard id, from the same sequence as move ids.
     pub id: MoveId,
-    /// The job that it is.
+    /// The job that runs the reshard.
     pub job: JobId,
-    /// The table.
+    /// The table being resharded.
     pub table: TableId,
-    /// How it is spread before.
+    /// The old distribution.
     pub from: TableKind,
-    /// How it is spread afterwards.
+    /// The new distribution.
     pub to: TableKind,
-    /// The shards that own rows before. Neither placement nor shards change meanwhile.
+    /// The owners under the old distribution. Placements and shards are frozen meanwhile.
     pub from_shards: BTreeSet<ShardId>,
-    /// The shards that own rows afterwards.
+    /// The owners under the new distribution.
     pub to_shards: BTreeSet<ShardId>,
-    /// How far it is.
+    /// The current state.
     pub state: MoveState,
-    /// The epoch that made the state.
+    /// The epoch that set the state.
     pub since: Epoch,
-    /// The epoch by which rows changed their owners last; 0 while they have not.
+    /// The epoch of the last ownership change; 0 before the first cutover.
     pub owned_since: Epoch,
-    /// Holds in a row that ended without a change of owners.
+    /// Consecutive holds that were released without a cutover.
     #[serde(default)]
     pub released: u32,
 }
 
 impl Reshard {
-    /// The shards that own its rows now.
+    /// Returns the shards that currently own the table's rows.
     pub fn owners(&self) -> &BTreeSet<ShardId> {
         if self.state.is_owned_by_source() { &self.from_shards } else { &self.to_shards }
     }
 
-    /// The shards that may hold rows without owning them.
+    /// Returns the shards that may hold unowned rows.
     pub fn strangers(&self) -> &BTreeSet<ShardId> {
         if self.state.is_owned_by_source() { &self.to_shards } else { &self.from_shards }
     }
 
-    /// How it is spread now.
+    /// Returns the distribution currently in effect.
     pub fn kind(&self) -> &TableKind {
         if self.state.is_owned_by_source() { &self.from } else { &self.to }
     }
 
-    /// The pairs of different shards that rows may go between: from, to.
+    /// Returns the (source, target) pairs of distinct shards between which rows may move.
     pub fn pairs(&self) -> Vec<(ShardId, ShardId)> {
         let from = self.from_shards.iter();
         let all = from.flat_map(|from| self.to_shards.iter().map(|to| (*from, *to)));
@@ -69,26 +68,26 @@ impl Reshard {
     }
 }
 
-/// Which shard owns a row, as one kind of table says.
+/// The rule by which a table kind assigns rows to shards.
 #[derive(Clone, Debug, PartialEq)]
 pub enum RowOwner {
-    /// Each shard has each row.
+    /// Every shard owns every row.
     Every,
-    /// One shard has all.
+    /// One shard owns all rows.
     One(ShardId),
-    /// By the values of some columns.
+    /// The shard key determines the owner.
     ByKey {
-        /// The columns' names, in order.
+        /// The key column names, in order.
         columns: Vec<String>,
-        /// Their types.
+        /// The key column types.
         types: Vec<KeyType>,
-        /// Who owns what.
+        /// The mapping from keys to shards.
         placement: Placement,
     },
 }
 
 impl RowOwner {
-    /// What a kind of table says of the table's rows; None when the catalog contradicts itself.
+    /// Builds the rule for `table` under `kind`; `None` if the catalog is inconsistent.
     pub fn of(kind: &TableKind, table: &Table, catalog: &Catalog) -> Option<RowOwner> {
         let sharding = match kind {
             TableKind::Broadcast => return Some(RowOwner::Every),
@@ -104,7 +103,7 @@ impl RowOwner {
         Some(RowOwner::ByKey { columns, types, placement })
     }
 
-    /// The columns that tell, and their types.
+    /// Returns the key columns and their types; empty unless the table is sharded.
     pub fn key(&self) -> (&[String], &[KeyType]) {
         match self {
             RowOwner::Every | RowOwner::One(_) => (&[], &[]),
@@ -123,7 +122,7 @@ impl RowOwner {
         }
     }
 
-    /// A condition that is true for exactly the rows that the shard owns, in parentheses.
+    /// Returns a parenthesized SQL predicate that is true exactly for the shard's rows.
     pub fn sql(&self, shard: ShardId) -> String {
         let truth = |is| if is { "(1 = 1)".to_owned() } else { "(1 = 0)".to_owned() };
         match self {
@@ -137,22 +136,22 @@ impl RowOwner {
     }
 }
 
-/// The rows that one shard has before and another one afterwards. Their keys are those of before, followed
-/// by those of afterwards.
+/// The rows that a reshard moves from one source shard to one target shard. Their key is the old
+/// shard key followed by the new one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Crossing {
-    /// Who owns rows before.
+    /// Row ownership under the old distribution.
     pub from: RowOwner,
-    /// Who owns rows afterwards.
+    /// Row ownership under the new distribution.
     pub to: RowOwner,
-    /// Whose they are before.
+    /// The shard that owns these rows before the cutover.
     pub source: ShardId,
-    /// Whose they are afterwards.
+    /// The shard that owns these rows after the cutover.
     pub target: ShardId,
 }
 
 impl Crossing {
-    /// Both keys' columns, in order; one may be there twice.
+    /// Returns the old key's columns followed by the new key's; a column may appear twice.
     pub fn columns(&self) -> Vec<String> {
         [self.from.key().0, self.to.key().0].concat()
     }
@@ -166,14 +165,14 @@ impl Crossing {
         key.split_at(self.from.key().0.len().min(key.len()))
     }
 
-    /// Whether a row with this key goes from the one to the other.
+    /// Whether a row with this key moves from `source` to `target`.
     pub fn contains(&self, key: &Key) -> bool {
         let (from, to) = self.split(key);
         self.from.owns(from, self.source) == Some(true)
             && self.to.owns(to, self.target) == Some(true)
     }
 
-    /// Whether a row that one of the two owns by one spread has no owner by the other.
+    /// Whether the source or target owns the row, but the other distribution gives it no owner.
     pub fn is_homeless(&self, key: &Key) -> bool {
         let (from, to) = self.split(key);
         let before = self.from.owns(from, self.source);
@@ -181,46 +180,46 @@ impl Crossing {
         matches!((before, afterwards), (Some(true), None) | (None, Some(true)))
     }
 
-    /// A condition that is true for exactly these rows, in parentheses.
+    /// Returns a parenthesized SQL predicate that is true exactly for these rows.
     pub fn sql(&self) -> String {
         format!("({} AND {})", self.from.sql(self.source), self.to.sql(self.target))
     }
 }
 
-/// What statements have to know of a move of units, or of a table that is spread anew.
+/// A uniform view of a move, reshard or schema change, for statements that may wait on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transfer {
-    /// Its id.
+    /// The id of the move, reshard or schema change.
     pub id: MoveId,
-    /// The job that it belongs to.
+    /// The job that owns the operation.
     pub job: JobId,
-    /// How far it is.
+    /// The current state.
     pub state: MoveState,
-    /// The epoch that made the state.
+    /// The epoch that set the state.
     pub since: Epoch,
-    /// Who owns the rows now.
+    /// The shards that currently own the rows.
     pub owners: Vec<ShardId>,
     /// A snapshot of an owner from before this epoch may lack rows.
     pub owned_since: Epoch,
-    /// How long statements may wait for it at a time.
+    /// Maximum time that statements may wait on one hold.
     pub hold_max: Duration,
-    /// What it is.
+    /// The kind of operation.
     pub kind: TransferKind,
 }
 
-/// What holds statements.
+/// The kind of operation behind a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferKind {
-    /// Rows that change their shard.
+    /// A move or reshard.
     Rows,
-    /// A definition that is to change when no transaction uses it.
+    /// A schema change that is waiting for open transactions to end.
     Schema,
-    /// A definition that shards are changing: it is not taken back.
+    /// A schema change that is running on the shards. Its hold cannot be released.
     FirmSchema,
 }
 
 impl Catalog {
-    /// A move or a table that is spread anew.
+    /// Looks up a move, reshard or schema change by id.
     pub fn transfer(&self, id: MoveId) -> Option<Transfer> {
         let units = self.moves.get(&id).map(|one| Transfer {
             id,
@@ -248,7 +247,7 @@ impl Catalog {
             .or_else(|| self.schema_transfer(id))
     }
 
-    /// A schema change looks like rows that change their shard to whoever waits for it.
+    /// Presents a schema change as a transfer, so that statements wait on both in the same way.
     fn schema_transfer(&self, id: MoveId) -> Option<Transfer> {
         let one = self.schema_changes.get(&id)?;
         Some(Transfer {
@@ -263,14 +262,14 @@ impl Catalog {
         })
     }
 
-    /// Those of a job.
+    /// Returns the moves and reshards of a job.
     pub fn transfers_of(&self, job: JobId) -> impl Iterator<Item = Transfer> {
         let moves = self.moves.values().filter(move |one| one.job == job).map(|one| one.id);
         let tables = self.reshards.values().filter(move |one| one.job == job).map(|one| one.id);
         moves.chain(tables).filter_map(|id| self.transfer(id))
     }
 
-    /// Those that hold statements.
+    /// Returns the transfers that currently block statements.
     pub fn held(&self) -> impl Iterator<Item = Transfer> {
         let moves = self.moves.values().filter(|one| one.state.holds()).map(|one| one.id);
         let tables = self.reshards.values().filter(|one| one.state.holds()).map(|one| one.id);

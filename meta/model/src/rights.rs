@@ -1,5 +1,5 @@
-//! What accounts of the proxies' clients may do: privileges as MySQL names them, held everywhere, in databases
-//! and on tables. A right that is held on a larger thing holds on what is in it.
+//! Privileges of MySQL client accounts, with MySQL's names, at the global, database and table
+//! levels. A privilege at one level also applies to the levels below it.
 
 use crate::{pattern, roles::Membership, sql::quote_identifier};
 use serde::{Deserialize, Serialize};
@@ -8,10 +8,10 @@ use std::{
     fmt::{self, Debug, Display, Formatter},
 };
 
-/// The largest number of databases and tables that one account has rights on.
+/// Maximum number of grants and roles per account.
 pub const GRANTS_MAX: usize = 1_000;
 
-/// The smallest thing that a privilege is granted on.
+/// The lowest level at which a privilege can be granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Least {
     Table,
@@ -66,7 +66,7 @@ impl Debug for Privileges {
     }
 }
 
-/// The privileges in the order that servers show them in. A place means the same for ever: catalogs hold it.
+/// Privileges in SHOW GRANTS order. Catalogs store the index as a bit, so never reorder them.
 const NAMES: [(&str, Least); 29] = [
     ("SELECT", Least::Table),
     ("INSERT", Least::Table),
@@ -100,13 +100,13 @@ const NAMES: [(&str, Least); 29] = [
 ];
 
 impl Privileges {
-    /// The privilege of a name, in any case.
+    /// Looks up a privilege by case-insensitive name.
     pub fn named(name: &str) -> Option<Self> {
         let place = NAMES.iter().position(|(one, _)| one.eq_ignore_ascii_case(name))?;
         Some(Self(1 << place))
     }
 
-    /// What ALL means on a thing of this kind: all that can be granted there, but the right to grant.
+    /// Returns what ALL PRIVILEGES means at this level. It excludes GRANT OPTION.
     pub fn all_on(scope: &Scope) -> Self {
         let least = match scope {
             Scope::Everywhere => Least::Everywhere,
@@ -118,25 +118,25 @@ impl Privileges {
         all.difference(Self::GRANT_OPTION)
     }
 
-    /// Their names, in the order that servers show them in.
+    /// Returns the privilege names in SHOW GRANTS order.
     pub fn names(self) -> Vec<&'static str> {
         let named = NAMES.iter().enumerate().filter(|(place, _)| self.0 & (1 << place) != 0);
         named.map(|(_, (name, _))| *name).collect()
     }
 }
 
-/// What privileges are granted on.
+/// The level at which privileges are granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// `*.*`
+    /// The global level, `*.*`.
     Everywhere,
-    /// All databases whose names fit: `%` and `_` are wildcards, behind a backslash they are letters.
+    /// All databases that match a pattern. `%` and `_` are wildcards unless backslash-escaped.
     Database(String),
     /// One table.
     Table {
-        /// Its database.
+        /// The database name.
         database: String,
-        /// Its name.
+        /// The table name.
         table: String,
     },
 }
@@ -153,12 +153,12 @@ impl Display for Scope {
     }
 }
 
-/// Privileges on something. Its text is what stands between GRANT and TO.
+/// Privileges at one level. Displays as the text between GRANT and TO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// Which.
+    /// The granted privileges.
     pub privileges: Privileges,
-    /// On what.
+    /// The level to which they apply.
     pub scope: Scope,
 }
 
@@ -174,21 +174,21 @@ impl Display for Grant {
     }
 }
 
-/// All rights of an account.
+/// All privileges and roles of an account.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rights {
     everywhere: Privileges,
-    /// By name or pattern.
+    /// Database privileges by name or pattern.
     databases: BTreeMap<String, Privileges>,
-    /// By database and name.
+    /// Table privileges by database and table name.
     tables: BTreeMap<String, BTreeMap<String, Privileges>>,
-    /// The roles that it may take on.
+    /// The roles granted to the account.
     pub roles: BTreeMap<String, Membership>,
 }
 
-/// None.
+/// No privileges.
 pub static NOTHING: Rights = Rights::on_everything(Privileges::NONE);
-/// Everything, and to grant it.
+/// All global privileges, with GRANT OPTION.
 pub static EVERYTHING: Rights = Rights::on_everything(Privileges::ALL);
 
 impl Rights {
@@ -201,29 +201,29 @@ impl Rights {
         }
     }
 
-    /// Everything, and to grant it.
+    /// Returns all global privileges, with GRANT OPTION.
     pub fn all() -> Self {
         Self::on_everything(Privileges::ALL)
     }
 
-    /// Whether nothing has to be asked: everything may be done.
+    /// Whether the account has every global privilege, so checks can be skipped.
     pub fn is_all(&self) -> bool {
         self.everywhere == Privileges::ALL
     }
 
-    /// What is held on a database, or on one of its tables.
+    /// Returns the effective privileges on a database, or on one of its tables.
     pub fn on(&self, database: &str, table: Option<&str>) -> Privileges {
         let tables = self.tables.get(database);
         let own = table.and_then(|table| tables?.get(table)).copied().unwrap_or_default();
         self.everywhere.union(self.of_database(database)).union(own)
     }
 
-    /// What is held on everything.
+    /// Returns the global privileges.
     pub fn everywhere(&self) -> Privileges {
         self.everywhere
     }
 
-    /// What is held on what a grant is on.
+    /// Returns the effective privileges at the given level.
     pub fn on_scope(&self, scope: &Scope) -> Privileges {
         match scope {
             Scope::Everywhere => self.everywhere,
@@ -235,7 +235,7 @@ impl Rights {
         }
     }
 
-    /// Whether a database is there for the account: it has some right in it.
+    /// Whether the database is visible to the account, which needs some privilege in it.
     pub fn reaches(&self, database: &str) -> bool {
         let in_databases = Privileges::all_on(&Scope::Database(String::new()));
         !self.everywhere.difference(Privileges::ALL.difference(in_databases)).is_empty()
@@ -243,7 +243,7 @@ impl Rights {
             || self.tables.contains_key(database)
     }
 
-    /// Of several patterns the one that says the most of the name holds, as on the servers.
+    /// Returns the database-level privileges. The most specific pattern wins, as in MySQL.
     fn of_database(&self, name: &str) -> Privileges {
         if let Some(own) = self.databases.get(name) {
             return *own;
@@ -257,7 +257,7 @@ impl Rights {
         best.map(|(_, privileges)| *privileges).unwrap_or_default()
     }
 
-    /// Adds what is granted.
+    /// Adds the privileges of `grant`.
     pub fn grant(&mut self, grant: &Grant) {
         if grant.privileges.is_empty() {
             return;
@@ -272,7 +272,7 @@ impl Rights {
         *held = held.union(grant.privileges);
     }
 
-    /// Takes away what is not granted any more. False when nothing was ever granted there.
+    /// Removes the privileges of `grant`. Returns false if no grant exists at that level.
     pub fn revoke(&mut self, grant: &Grant) -> bool {
         match &grant.scope {
             Scope::Everywhere => {
@@ -299,7 +299,7 @@ impl Rights {
         true
     }
 
-    /// All that was granted; what is held everywhere comes first, also when it is nothing.
+    /// Returns all grants. The global grant comes first, even if it is empty.
     pub fn grants(&self) -> Vec<Grant> {
         let mut grants = vec![Grant { privileges: self.everywhere, scope: Scope::Everywhere }];
         grants.extend(self.databases.iter().map(|(name, privileges)| Grant {

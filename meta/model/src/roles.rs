@@ -1,4 +1,4 @@
-//! Roles: accounts that nobody logs in as, and whose rights others take on.
+//! Roles and login restrictions. A role is an account that cannot log in and lends its privileges.
 
 use crate::{
     catalog::{Catalog, User},
@@ -8,45 +8,45 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Display, Formatter};
 
-/// How an account has a role.
+/// The options with which a role is granted to an account.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// It may grant the role to others.
+    /// Whether the account may grant the role to others.
     pub may_grant: bool,
-    /// Its sessions begin with the role.
+    /// Whether the role is active when a session starts.
     pub is_default: bool,
 }
 
-/// Who gets in as an account, besides knowing its password.
+/// Login restrictions of an account, in addition to its password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admission {
-    /// Nobody: it is a role.
+    /// Whether the account is a role, which cannot log in.
     pub is_role: bool,
-    /// Nobody for now.
+    /// Whether the account is locked.
     pub is_locked: bool,
-    /// What the connection must be like.
+    /// The TLS requirement for connections.
     pub requires: Requirement,
 }
 
-/// What a connection must be like, as REQUIRE says it.
+/// The TLS requirement of a REQUIRE clause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Requirement {
-    /// Any will do.
+    /// No requirement.
     #[default]
     Nothing,
-    /// TLS.
+    /// The connection must use TLS.
     Tls,
-    /// TLS with a certificate of the client's, signed by an authority that the proxies know.
+    /// TLS with a client certificate signed by a CA that the proxies trust.
     Certificate {
-        /// Whose it is, as `/C=SE/CN=client`; None for anybody's.
+        /// The required subject, such as `/C=SE/CN=client`; `None` accepts any.
         subject: Option<String>,
-        /// Who has signed it, in the same form.
+        /// The required issuer, in the same format; `None` accepts any.
         issuer: Option<String>,
     },
 }
 
 impl Requirement {
-    /// What stands behind REQUIRE.
+    /// Returns the SQL text that follows REQUIRE.
     pub fn text(&self) -> String {
         match self {
             Self::Nothing => "NONE".to_owned(),
@@ -72,7 +72,7 @@ impl Display for Admission {
     }
 }
 
-/// What a session may do: by its account's own rights, and by those of the roles that it has taken on.
+/// The effective privileges of a session: those of its account and of its active roles.
 #[derive(Clone, Debug)]
 pub struct Held<'a> {
     own: &'a Rights,
@@ -80,7 +80,7 @@ pub struct Held<'a> {
 }
 
 impl<'a> Held<'a> {
-    /// An account's own alone.
+    /// Uses only the account's own privileges, with no roles.
     pub fn own(rights: &'a Rights) -> Self {
         Self { own: rights, roles: Vec::new() }
     }
@@ -93,30 +93,30 @@ impl<'a> Held<'a> {
         self.each().fold(Privileges::NONE, |all, rights| all.union(of(rights)))
     }
 
-    /// Whether nothing has to be asked: everything may be done.
+    /// Whether the session has every global privilege, so checks can be skipped.
     pub fn is_all(&self) -> bool {
         self.each().any(Rights::is_all)
     }
 
-    /// What is held on everything.
+    /// Returns the global privileges.
     pub fn everywhere(&self) -> Privileges {
         self.union(Rights::everywhere)
     }
 
-    /// What is held on a database, or on one of its tables.
+    /// Returns the effective privileges on a database, or on one of its tables.
     pub fn on(&self, database: &str, table: Option<&str>) -> Privileges {
         self.union(|rights| rights.on(database, table))
     }
 
-    /// Whether a database is there for the session.
+    /// Whether the database is visible to the session.
     pub fn reaches(&self, database: &str) -> bool {
         self.each().any(|rights| rights.reaches(database))
     }
 }
 
 impl Catalog {
-    /// What an account may do that has taken on these roles. Those that it has not any more give nothing, and neither
-    /// does an account that was dropped.
+    /// Returns the effective privileges of `user` with the roles in `taken` active. Revoked roles
+    /// contribute nothing, and a dropped account has no privileges.
     pub fn rights_of(&self, user: &str, taken: &[String]) -> Held<'_> {
         let Some(account) = self.users.get(user) else { return Held::own(&rights::NOTHING) };
         let mut held = Held::own(&account.rights);
@@ -126,7 +126,7 @@ impl Catalog {
         held
     }
 
-    /// These roles and those that they have themselves, each once.
+    /// Returns the given roles and all roles that they inherit, without duplicates.
     pub fn with_inherited<'a>(&self, roles: impl Iterator<Item = &'a String>) -> Vec<&User> {
         let role = |name: &String| {
             let found = self.users.get(name).map(AsRef::as_ref);
@@ -166,7 +166,7 @@ mod tests {
     fn rights_are_those_of_the_roles_that_were_taken_on() {
         let mut catalog = Catalog::default();
         put(&mut catalog, "outer", true, "o", &["inner"]);
-        // A ring does no harm.
+        // Cycles are harmless.
         put(&mut catalog, "inner", true, "i", &["outer"]);
         put(&mut catalog, "other", true, "x", &[]);
         put(&mut catalog, "ann", false, "a", &["outer"]);

@@ -2,7 +2,7 @@
 
 use crate::catalog::{Catalog, TableRule};
 
-/// Whether `name` fits `pattern`, in which `*` stands for any text, also none.
+/// Whether `name` matches `pattern`, in which `*` matches zero or more characters.
 pub fn matches(pattern: &str, name: &str) -> bool {
     let mut pieces = pattern.split('*');
     let Some(rest) = pieces.next().and_then(|first| name.strip_prefix(first)) else {
@@ -11,7 +11,7 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     let mut pieces: Vec<&str> = pieces.collect();
     let Some(last) = pieces.pop() else { return rest.is_empty() };
     let Some(mut rest) = rest.strip_suffix(last) else { return false };
-    // The first place of each piece is as good as any later one.
+    // Taking the earliest match of each piece is always sufficient.
     for piece in pieces {
         match rest.find(piece) {
             Some(start) => rest = &rest[start + piece.len()..],
@@ -22,7 +22,7 @@ pub fn matches(pattern: &str, name: &str) -> bool {
 }
 
 impl Catalog {
-    /// The first rule that fits a new table.
+    /// Returns the first rule that matches a new table.
     pub fn rule_for(&self, database: &str, table: &str) -> Option<&TableRule> {
         self.rules
             .iter()

@@ -1,5 +1,5 @@
-//! Transactions as they were seen: which keys each statement reached. A few of each minute stand for all of
-//! it, so that somebody can say where the same load would go under another placement.
+//! Sampled transactions, with the keys that each statement accessed. A few samples per minute
+//! represent the workload, so that its distribution under another placement can be predicted.
 
 use crate::{
     hash,
@@ -10,44 +10,44 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keys of one statement that are kept.
+/// Maximum number of keys sampled per statement.
 pub const SAMPLED_KEYS_MAX: usize = 32;
-/// Statements of one transaction that are kept.
+/// Maximum number of statements sampled per transaction.
 pub const SAMPLED_STATEMENTS_MAX: usize = 32;
 
-/// A transaction.
+/// A sampled transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SampledTransaction {
-    /// Its statements, the first [`SAMPLED_STATEMENTS_MAX`].
+    /// The first [`SAMPLED_STATEMENTS_MAX`] statements.
     pub statements: Vec<SampledStatement>,
 }
 
-/// A statement.
+/// A sampled statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SampledStatement {
-    /// What it is called by in statistics.
+    /// The digest that identifies the statement in statistics.
     pub digest: u64,
-    /// Whether it writes or locks.
+    /// Whether the statement writes or takes locks.
     pub writes: bool,
-    /// The keys it reached, by colocation group.
+    /// The keys accessed, by colocation group.
     pub reached: Vec<(GroupId, SampledKeys)>,
-    /// The shards it ran on; what counts where it reached no group.
+    /// The shards that ran the statement; used only if `reached` is empty.
     pub shards: Vec<ShardId>,
 }
 
-/// Keys of one colocation group.
+/// The keys that a statement accessed in one colocation group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SampledKeys {
-    /// Of a hash placement.
+    /// Slots of a hash placement.
     Slots(Vec<u16>),
-    /// Of any other.
+    /// Keys of a range or list placement.
     Keys(Vec<Key>),
-    /// Any.
+    /// Potentially every key.
     All,
 }
 
 impl SampledKeys {
-    /// Of some keys; None are any.
+    /// Samples `keys`; `None` means every key.
     pub fn of(keys: Option<&[Key]>, placement: &Placement, types: &[KeyType]) -> Self {
         let Some(keys) = keys else { return Self::All };
         let keys = &keys[..keys.len().min(SAMPLED_KEYS_MAX)];
@@ -60,7 +60,7 @@ impl SampledKeys {
         }
     }
 
-    /// The shards that have them.
+    /// Returns the shards that own these keys under `placement`.
     pub fn shards(&self, placement: &Placement, types: &[KeyType]) -> BTreeSet<ShardId> {
         match (self, placement) {
             (Self::Slots(slots), Placement::Hash(map)) => {
@@ -70,14 +70,14 @@ impl SampledKeys {
             (Self::Keys(keys), _) => {
                 keys.iter().filter_map(|key| placement.owner(key, types)).collect()
             }
-            // Another function than when it was seen.
+            // All keys, or the sharding function has changed since sampling.
             (Self::Slots(_) | Self::All, _) => placement.shards(),
         }
     }
 }
 
 impl SampledStatement {
-    /// The shards it would run on.
+    /// Returns the shards that would run the statement under the given placements.
     pub fn shards(
         &self,
         groups: &BTreeMap<GroupId, (Placement, Vec<KeyType>)>,

@@ -1,6 +1,6 @@
-//! Schema changes under way, as the catalog has them: what is run on each shard, what undoes it, and what
-//! the catalog becomes when every shard has done it. What drives them along is elsewhere; whoever takes
-//! one over finds everything here, and on the shards how far each of them is.
+//! Catalog state of active schema changes: the statement to run on each shard, its undo statement,
+//! and the catalog changes to apply once all shards are done. A proxy that takes over a change
+//! finds everything here, except each shard's progress, which it reads from the shard.
 
 use crate::{
     catalog::{Catalog, ColocationGroup, Column},
@@ -13,54 +13,54 @@ use std::{
     sync::Arc,
 };
 
-/// The largest number of schema changes under way.
+/// Maximum number of concurrent schema changes.
 pub const SCHEMA_CHANGES_MAX: usize = 64;
-/// The longest statement of one, in bytes.
+/// Maximum combined size of a schema change's statement and undo statement, in bytes.
 pub const SCHEMA_SQL_BYTES_MAX: usize = 1 << 20;
-/// Schema changes that are over and still listed among the jobs.
+/// Number of ended schema changes that stay in the job list.
 pub const SCHEMA_JOBS_KEPT: usize = 32;
 
-/// A schema change that some shards may have made and others not.
+/// An active schema change, possibly applied on only some of the shards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SchemaChange {
-    /// Its id, of the same numbers as those of moves.
+    /// The schema change id, from the same sequence as move ids.
     pub id: MoveId,
-    /// The job that it is.
+    /// The job that runs the change.
     pub job: JobId,
-    /// What it changes, and what must stay as it is meanwhile: no other one names any of it.
+    /// The objects that it alters or depends on. No other active change may overlap them.
     pub objects: BTreeSet<SchemaObject>,
     /// The tables whose definitions change.
     pub tables: BTreeSet<TableId>,
-    /// Whether statements on them go on all the way: no answer depends on it.
+    /// Whether statements on the tables run throughout, because no result depends on the change.
     pub online: bool,
-    /// What is done.
+    /// The statements and catalog changes to apply.
     pub work: Arc<SchemaWork>,
-    /// The life of the proxy that drives it.
+    /// The proxy incarnation that drives the change.
     pub owner: Incarnation,
-    /// How far it is.
+    /// The current stage.
     pub stage: SchemaStage,
-    /// The epoch that made the stage.
+    /// The epoch that set the stage.
     pub since: Epoch,
 }
 
-/// Something of a schema.
+/// A schema object that a change reserves.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SchemaObject {
-    /// A database with all that is in it.
+    /// A database and everything in it.
     Database(String),
-    /// A table: its database and its name.
+    /// A table, as (database, name).
     Table(String, String),
 }
 
 impl SchemaObject {
-    /// Its database.
+    /// Returns the name of the object's database.
     pub fn database(&self) -> &str {
         match self {
             SchemaObject::Database(name) | SchemaObject::Table(name, _) => name,
         }
     }
 
-    /// Whether a change of the one is a change of the other.
+    /// Whether the objects are the same, or one contains the other.
     pub fn overlaps(&self, other: &SchemaObject) -> bool {
         match (self, other) {
             (SchemaObject::Table(..), SchemaObject::Table(..)) => self == other,
@@ -71,45 +71,45 @@ impl SchemaObject {
     }
 }
 
-/// What is done on each shard, and then in the catalog.
+/// The work of a schema change: first on each shard, then in the catalog.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SchemaWork {
     /// The statement for the servers, in the session's character set.
     pub forward: Vec<u8>,
-    /// What undoes it on a shard, in UTF-8; None where nothing does.
+    /// The undo statement for one shard, in UTF-8; `None` if the change is irreversible.
     pub back: Option<String>,
-    /// How it is told whether a shard has done it.
+    /// How to detect whether a shard has applied the change.
     pub told: SchemaTold,
-    /// What the session had set.
+    /// The settings of the session that issued the change.
     pub settings: SchemaSettings,
-    /// More statements for each shard, which come behind that one and do no harm when they are run again.
+    /// Idempotent statements to run on each shard after `forward`.
     pub also: Vec<String>,
-    /// Rows that are brought to another table before the end, while both are in use.
+    /// Rows to backfill into another table before the change ends, while both are in use.
     pub fill: Option<SchemaFill>,
-    /// Changes of the catalog, made in one epoch.
+    /// The catalog changes, applied in a single epoch.
     pub changes: Vec<Change>,
 }
 
-/// Rows of one table that another one gets, in statements as text. Whoever changes them changes both.
+/// SQL fragments that backfill one table from another. Concurrent writers update both tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaFill {
-    /// The shards that have the rows.
+    /// The shards that store the source rows.
     pub from: BTreeSet<ShardId>,
-    /// A query for rows, which locks them: the number of the shard that gets it, its values as SQL in parentheses, the values
-    /// of what it is ordered by, and what is true for it where it is brought. `{after}` stands for the condition that goes
-    /// on behind a row.
+    /// A locking query that returns, per row: the target shard number, the parenthesized SQL
+    /// values, the sort key values, and a predicate that finds the row in the target table.
+    /// `{after}` is a placeholder for the keyset pagination condition.
     pub rows: String,
-    /// What it is ordered by, as SQL in parentheses.
+    /// The sort key columns, as parenthesized SQL.
     pub order: String,
-    /// What comes before the values.
+    /// The INSERT statement up to its value list.
     pub insert: String,
-    /// What takes away rows of the other table on a shard, up to their condition.
+    /// The DELETE statement for the target table, up to its WHERE condition.
     pub delete: String,
-    /// The name of the key that says that values are there twice.
+    /// The key name to report in duplicate-key errors.
     pub key: String,
 }
 
-/// The definitions of tables whose collations the catalog has recorded wrongly.
+/// Corrected definitions of tables whose collations are wrong in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CollationCorrection {
     /// Each table's columns.
@@ -118,16 +118,16 @@ pub struct CollationCorrection {
     pub groups: Vec<ColocationGroup>,
 }
 
-/// How it is told whether a shard has made a schema change.
+/// How to detect whether a shard has applied a schema change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SchemaTold {
-    /// By its definitions: they are others than before.
+    /// The shard's definitions differ from those recorded before the change.
     ByDefinition,
-    /// It is not: doing it again does no harm. Errors of these numbers say that it was done.
+    /// The statement is safe to rerun. These error numbers mean that it was already applied.
     Again(Vec<u16>),
 }
 
-/// What a session has set that a schema change depends on.
+/// The session settings on which a schema change depends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaSettings {
     /// The current database.
@@ -142,24 +142,24 @@ pub struct SchemaSettings {
     pub variables: Vec<(String, String)>,
 }
 
-/// How far a schema change is.
+/// The stage of a schema change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SchemaStage {
-    /// Nothing has been done.
+    /// Not started.
     Waiting,
-    /// New statements on its tables wait, so that open transactions on them come to their end.
+    /// New statements on the tables are blocked, so that open transactions on them can drain.
     Locking,
-    /// All statements on its tables wait, and some shards may have done it.
+    /// All statements on the tables are blocked, and some shards may have applied the change.
     Running {
-        /// What each shard's definitions were before, as a number that tells them from others.
+        /// A fingerprint of each shard's definitions before the change.
         before: BTreeMap<ShardId, u64>,
-        /// Whether it is undone where it was done.
+        /// Whether the change is being undone on the shards that applied it.
         back: bool,
     },
 }
 
 impl SchemaStage {
-    /// Whether new statements on its tables wait.
+    /// Whether this stage blocks new statements on the tables.
     pub fn holds(&self) -> bool {
         match self {
             SchemaStage::Waiting => false,
@@ -167,7 +167,7 @@ impl SchemaStage {
         }
     }
 
-    /// Whether nobody may take it back.
+    /// Whether the hold is past the point where a waiter may release it.
     pub fn is_firm(&self) -> bool {
         match self {
             SchemaStage::Waiting | SchemaStage::Locking => false,
@@ -176,59 +176,59 @@ impl SchemaStage {
     }
 }
 
-/// How a schema change has ended.
+/// The outcome of a schema change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SchemaEnd {
-    /// Every shard has made it.
+    /// Applied on every shard.
     Done,
-    /// No shard has it.
+    /// Applied on no shard.
     Undone,
 }
 
-/// A schema change as it is asked for.
+/// A request to start a schema change.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NewSchemaChange {
-    /// What it changes, and what must stay as it is meanwhile.
+    /// The objects that the change alters or depends on.
     pub objects: BTreeSet<SchemaObject>,
     /// The tables whose definitions change.
     pub tables: BTreeSet<TableId>,
-    /// Whether statements on them go on all the way.
+    /// Whether statements on the tables keep running throughout.
     pub online: bool,
-    /// What is done.
+    /// The statements and catalog changes to apply.
     pub work: SchemaWork,
-    /// Who drives it.
+    /// The proxy incarnation that drives the change.
     pub owner: Incarnation,
-    /// What it is in one line, for people.
+    /// A human-readable, one-line summary.
     pub summary: String,
-    /// The asker's clock, in seconds since 1970.
+    /// Unix time in seconds, by the caller's clock.
     pub created_unix_s: u64,
 }
 
 impl SchemaChange {
-    /// The tables that get their numbers from another one on.
+    /// Returns the AUTO_INCREMENT resets in this change, as (database, table, next value).
     pub fn restarts(&self) -> impl Iterator<Item = (&str, &str, u64)> {
         restarts(&self.work.changes)
     }
 
-    /// Whether new statements on its tables wait.
+    /// Whether the change currently blocks new statements on its tables.
     pub fn holds(&self) -> bool {
         !self.online && self.stage.holds()
     }
 }
 
 impl Catalog {
-    /// The schema change that a table waits for, if there is one.
+    /// Returns the schema change that blocks statements on a table, if any.
     pub fn schema_hold_of(&self, table: TableId) -> Option<&Arc<SchemaChange>> {
         self.schema_changes.values().find(|one| one.holds() && one.tables.contains(&table))
     }
 
-    /// The schema change under way that names something of this.
+    /// Returns the active schema change that overlaps `object`, if any.
     pub fn schema_change_of(&self, object: &SchemaObject) -> Option<&Arc<SchemaChange>> {
         self.schema_changes.values().find(|one| one.objects.iter().any(|own| own.overlaps(object)))
     }
 }
 
-/// Databases and names of tables whose numbers go on from another one, and that number.
+/// Returns the AUTO_INCREMENT resets in `changes`, as (database, table, next value).
 pub fn restarts(changes: &[Change]) -> impl Iterator<Item = (&str, &str, u64)> {
     changes.iter().filter_map(|change| match change {
         Change::RestartSequence { database, name, next } => Some((&**database, &**name, *next)),

@@ -23,13 +23,13 @@ use std::{
 };
 use table::WeightTable;
 
-/// Collation names that one process can hold. MariaDB 11.8 has about 1,250.
+/// Maximum number of collation names per process. MariaDB 11.8 has about 1,250.
 const NAMES_MAX: usize = 8_192;
-/// The longest name of a collation, in bytes.
+/// Maximum length of a collation name, in bytes.
 const NAME_BYTES_MAX: usize = 64;
-/// Strings of one collation that are cached outside its weight table.
+/// Maximum number of strings cached per collation, in addition to its weight table.
 const CACHED_MAX: usize = 50_000;
-/// Strings of one collation that wait to be sent to a server.
+/// Maximum number of cache misses queued per collation for lookup on a server.
 const MISSED_MAX: usize = 1_000;
 
 static REGISTRY: Mutex<BTreeMap<&'static str, ServerCollation>> = Mutex::new(BTreeMap::new());
@@ -49,7 +49,7 @@ struct Entry {
 /// A string with its weights. Equality and order are those of its collation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CollatedText {
-    /// The string as it was written, for SQL and for people.
+    /// The original string, for SQL and for display.
     pub text: String,
     /// Bytes that compare as the string does.
     sort_key: Vec<u8>,

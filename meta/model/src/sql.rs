@@ -1,7 +1,7 @@
 //! Quotes identifiers and string literals. Which escaping rule is right depends on the SQL mode of
 //! the session that reads the text, so each rule has its own function.
 
-/// A name in backticks.
+/// Quotes an identifier with backticks.
 pub fn quote_identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

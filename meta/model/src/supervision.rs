@@ -1,30 +1,30 @@
-//! Shards whose primary is being replaced, and what the supervisor of servers may do and has
-//! done. Here is what the catalog says; who watches servers and who decides is elsewhere.
+//! Catalog state of the supervisor: active handovers, the failover policy and the journal. Server
+//! monitoring and failover decisions are implemented elsewhere.
 
 use crate::id::{Epoch, ShardId};
 use serde::{Deserialize, Serialize};
 use std::{collections::VecDeque, fmt, str::FromStr};
 
-/// The newest notes that are kept.
+/// Maximum number of journal entries; the oldest are evicted.
 pub const NOTES_MAX: usize = 512;
-/// The longest text of a note, in bytes.
+/// Maximum length of a journal entry's text, in bytes.
 pub const NOTE_BYTES_MAX: usize = 2_048;
 
-/// A shard whose primary is being replaced: no statement is sent there until that is over.
+/// An active replacement of a shard's primary. No statement is sent to the shard until it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handover {
-    /// Why.
+    /// Failover or switchover.
     pub kind: HandoverKind,
-    /// The epoch that began it. No other handover ever has it.
+    /// The epoch that started the handover, which identifies it uniquely.
     pub since: Epoch,
 }
 
 /// Why a primary is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HandoverKind {
-    /// It is dead: whatever waits for its answer is told that it is lost.
+    /// The primary has failed. Requests in flight fail as lost.
     Failover,
-    /// Somebody wants another one: what has begun there may end.
+    /// The operator requested the change. Work already started on the primary may finish.
     Switchover,
 }
 
@@ -37,20 +37,20 @@ impl fmt::Display for HandoverKind {
     }
 }
 
-/// What the supervisor does by itself when a primary is dead.
+/// What the supervisor does automatically when a primary fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailoverPolicy {
-    /// It replaces the primary.
+    /// Replace the primary.
     #[default]
     Auto,
-    /// It says what it would do.
+    /// Only report what it would do.
     Suggest,
-    /// Nothing; servers are still set up as the catalog says.
+    /// Do nothing. Servers are still configured to match the catalog.
     Off,
 }
 
 impl FailoverPolicy {
-    /// Its name.
+    /// Returns the policy's public name.
     pub fn name(self) -> &'static str {
         match self {
             FailoverPolicy::Auto => "auto",
@@ -66,46 +66,46 @@ impl FromStr for FailoverPolicy {
     fn from_str(text: &str) -> Result<Self, String> {
         let all = [FailoverPolicy::Auto, FailoverPolicy::Suggest, FailoverPolicy::Off];
         let found = all.into_iter().find(|policy| policy.name() == text);
-        found.ok_or_else(|| format!("a policy is auto, suggest or off, not {text:?}"))
+        found.ok_or_else(|| format!("unknown failover policy {text:?}: use auto, suggest or off"))
     }
 }
 
 /// The supervisor's policy and journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supervision {
-    /// What it does by itself.
+    /// The failover policy.
     pub policy: FailoverPolicy,
-    /// The newest notes, the oldest first.
+    /// The most recent entries, oldest first.
     pub journal: VecDeque<SupervisorNote>,
-    /// The number of the last note; they are given out without gaps.
+    /// The number of the last entry. Numbers are consecutive.
     pub last_note: u64,
 }
 
-/// Something that was seen, decided, done, or not done.
+/// An entry in the supervisor's journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupervisorNote {
-    /// Its number.
+    /// The sequence number.
     pub number: u64,
-    /// When, in seconds since 1970 by the clock of whoever noted it.
+    /// Unix time in seconds, by the writer's clock.
     pub at_unix_s: u64,
-    /// The shard that it is about.
+    /// The shard that the entry concerns.
     pub shard: ShardId,
-    /// In one word what kind of note it is: `seen`, `decided`, `done`, `refused`.
+    /// The kind of entry: `seen`, `decided`, `done` or `refused`.
     pub kind: NoteKind,
-    /// What, for people.
+    /// The human-readable message.
     pub text: String,
 }
 
-/// Kinds of notes.
+/// The kind of a journal entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoteKind {
-    /// Something has changed.
+    /// A change was observed.
     Seen,
-    /// What is to be done about it.
+    /// An action was chosen.
     Decided,
-    /// It was done.
+    /// The action was completed.
     Done,
-    /// It is not done, and why.
+    /// The action was refused; the text gives the reason.
     Refused,
 }
 

@@ -1,20 +1,19 @@
-//! Locks on tables that sessions take by LOCK TABLES and FLUSH TABLES WITH READ LOCK: the whole cluster's, so
-//! they are in the catalog. Here is what the catalog says of them, and which exclude each other; who waits for
-//! whom is in the proxies.
+//! Table locks from LOCK TABLES and FLUSH TABLES WITH READ LOCK. They are cluster-wide, so they are
+//! stored in the catalog. This defines which locks conflict; the proxies implement the waiting.
 
 use crate::id::{Epoch, Incarnation, TableId};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// Sessions that may hold table locks at once.
+/// Maximum number of sessions that hold table locks at once.
 pub const TABLE_LOCKS_MAX: usize = 256;
-/// Tables that one session may lock.
+/// Maximum number of tables that one session may lock.
 pub const LOCKED_TABLES_MAX: usize = 4_096;
 
-/// Who holds table locks: a session of a proxy.
+/// The proxy session that holds table locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LockHolder {
-    /// This life of the proxy.
+    /// The incarnation of the session's proxy.
     pub by: Incarnation,
     /// The session's connection id.
     pub session: u32,
@@ -22,32 +21,32 @@ pub struct LockHolder {
 
 impl fmt::Display for LockHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "session {} of {}", self.session, self.by)
+        write!(f, "session {} of proxy incarnation {}", self.session, self.by)
     }
 }
 
-/// What others may still do.
+/// The mode of a table lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LockMode {
-    /// They read, and the holder reads too.
+    /// All sessions, including the holder, may only read.
     Read,
-    /// Nothing.
+    /// Other sessions may neither read nor write.
     Write,
 }
 
 /// All locks of one session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableLock {
-    /// The epoch that made it.
+    /// The epoch at which the locks were acquired.
     pub since: Epoch,
-    /// The tables.
+    /// The locked tables and their modes.
     pub tables: BTreeMap<TableId, LockMode>,
-    /// Nobody writes anything.
+    /// Whether this is a global read lock, which blocks all writes.
     pub everything: bool,
 }
 
 impl TableLock {
-    /// Whether two sessions cannot hold both.
+    /// Whether the two sets of locks conflict.
     pub fn excludes(&self, other: &TableLock) -> bool {
         let writes = |one: &TableLock| one.tables.values().any(|mode| *mode == LockMode::Write);
         if (self.everything && writes(other)) || (other.everything && writes(self)) {
@@ -59,7 +58,7 @@ impl TableLock {
         })
     }
 
-    /// Whether a statement of another session on these tables has to wait.
+    /// Whether these locks block another session's statement on `tables`.
     pub fn keeps_off(&self, mut tables: impl Iterator<Item = TableId>, writes: bool) -> bool {
         (self.everything && writes)
             || tables.any(|table| match self.tables.get(&table) {

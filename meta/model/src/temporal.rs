@@ -1,29 +1,28 @@
-//! Dates and times as shard keys: strict parsing of MySQL's text forms, and the
-//! canonical text that the servers print. Lenient forms, zero dates and values that the
-//! column would round are not read here: their place cannot be told from their text.
+//! Dates and times as shard keys: strict parsing of MySQL's text formats, and the canonical text
+//! that the servers print. Lenient formats, zero dates and values that the column would round are
+//! rejected, because their shard cannot be determined from the text.
 //!
-//! The axis of [`crate::key::KeyPart::Temporal`] is microseconds. A date counts as
-//! `(year * 13 + month) * 32 + day` days, as the servers pack it, so that no calendar is
-//! needed to print it back; a TIME counts from zero and can be negative.
+//! The unit of [`crate::key::KeyPart::Temporal`] is the microsecond. The servers pack a date as
+//! `(year * 13 + month) * 32 + day` days, and so does this module, so formatting needs no calendar.
+//! A TIME counts from zero and can be negative.
 
 use crate::key::KeyType;
 use jiff::civil::Date;
 use std::fmt::Write as _;
 
-/// Microseconds of one day.
 const DAY_US: i64 = 24 * HOUR_US;
 const HOUR_US: i64 = 60 * MINUTE_US;
 const MINUTE_US: i64 = 60 * SECOND_US;
 const SECOND_US: i64 = 1_000_000;
-/// The largest TIME, 838:59:59, and its largest fraction.
+/// The hours of the largest TIME, 838:59:59.
 const TIME_HOURS_MAX: i64 = 838;
 
-/// Reads `text` as a value of `key_type`, which must be temporal; None unless the text is
-/// in a strict form and the column holds it exactly.
+/// Parses `text` as a value of the temporal `key_type`. Returns `None` unless the format is strict
+/// and the column stores the value exactly.
 ///
-/// DATE: `YYYY-MM-DD`, also with a time of zero. DATETIME: `YYYY-MM-DD` and, after a space
-/// or `T`, `hh:mm:ss[.fraction]`. TIME: `[-]hh:mm:ss[.fraction]` with two or three digits
-/// of hours.
+/// DATE: `YYYY-MM-DD`, optionally with a zero time. DATETIME: `YYYY-MM-DD`, optionally followed by
+/// a space or `T` and `hh:mm:ss[.fraction]`. TIME: `[-]hh:mm:ss[.fraction]` with 2 or 3 hour
+/// digits.
 pub(crate) fn parse(key_type: &KeyType, text: &str) -> Option<i64> {
     match key_type {
         KeyType::Date => {
@@ -55,7 +54,7 @@ pub(crate) fn parse_integer(key_type: &KeyType, value: i128) -> Option<i64> {
     Some(days * DAY_US + clock(time / 10_000, time / 100 % 100, time % 100, 23)?)
 }
 
-/// Whether `value` is a packed value that [`parse`] can give for the type.
+/// Whether `value` is a packed value that [`parse`] can return for the type.
 pub(crate) fn is_canonical(key_type: &KeyType, value: i64) -> bool {
     let mut text = String::new();
     print(key_type, value, &mut text);
@@ -120,7 +119,7 @@ fn parse_datetime(text: &str, fsp: u8) -> Option<i64> {
         None => 0,
         Some(b' ' | b'T') => {
             let (hours, us) = parse_clock(&rest[1..], fsp, 23)?;
-            // Two digits of hours: `parse_clock` takes three for TIME.
+            // DATETIME needs 2 hour digits; `parse_clock` also accepts 3 for TIME.
             if hours != 2 {
                 return None;
             }
@@ -145,7 +144,7 @@ fn parse_time(text: &str, fsp: u8) -> Option<i64> {
     }
 }
 
-/// `hh:mm:ss[.fraction]`; gives the number of digits of the hours too.
+/// Parses `hh:mm:ss[.fraction]`. Returns the number of hour digits and the microseconds.
 fn parse_clock(text: &str, fsp: u8, hours_max: i64) -> Option<(usize, i64)> {
     let (whole, fraction) = text.split_once('.').map_or((text, None), |(w, f)| (w, Some(f)));
     let mut fields = whole.split(':');
@@ -159,7 +158,7 @@ fn parse_clock(text: &str, fsp: u8, hours_max: i64) -> Option<(usize, i64)> {
     Some((hours.len(), us + fraction_us))
 }
 
-/// One to six digits after the point, of which those beyond `fsp` are zero.
+/// Parses 1 to 6 fractional digits into microseconds. Digits beyond `fsp` must be zero.
 fn parse_fraction(fraction: &str, fsp: u8) -> Option<i64> {
     if fraction.is_empty() || fraction.len() > 6 {
         return None;
@@ -174,13 +173,13 @@ fn clock(hours: i64, minutes: i64, seconds: i64, hours_max: i64) -> Option<i64> 
         .then_some(hours * HOUR_US + minutes * MINUTE_US + seconds * SECOND_US)
 }
 
-/// A day that exists, in the years 1 to 9999.
+/// Packs a date; `None` unless it is a valid date in the years 1 to 9999.
 fn pack_date(year: i64, month: i64, day: i64) -> Option<i64> {
     Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
     (year >= 1).then_some((year * 13 + month) * 32 + day)
 }
 
-/// A number of digits alone: no sign, no space.
+/// Parses an unsigned number with no sign or spaces.
 fn digits(text: &str) -> Option<i64> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

@@ -1,13 +1,13 @@
-//! MariaDB's UUID as a key: its bytes as they are written, and the order that servers sort them in.
+//! MariaDB's UUID type as a shard key: parsing, formatting and the server's sort order.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 
-/// Bytes of a UUID.
+/// Size of a UUID, in bytes.
 pub(crate) const BYTES: usize = 16;
-/// Where hyphens stand in the text, by the number of bytes before them.
+/// Positions of the hyphens, as the number of bytes before each.
 const HYPHENS: [usize; 4] = [4, 6, 8, 10];
 
-/// The bytes of `8-4-4-4-12` digits, or of 32 without hyphens. Servers take hyphens elsewhere too.
+/// Parses `8-4-4-4-12` or 32 hex digits. Servers also accept hyphens in other positions.
 pub(crate) fn parse(text: &str) -> Option<[u8; BYTES]> {
     let with_hyphens = text.len() == 2 * BYTES + HYPHENS.len();
     let mut digits = text.as_bytes();
@@ -35,12 +35,12 @@ pub(crate) fn print(bytes: &[u8], text: &mut Vec<u8>) {
     }
 }
 
-/// Whether servers take it: they refuse those that look as if their parts were turned round.
+/// Whether servers accept the UUID. They reject values that look segment-swapped.
 pub(crate) fn is_storable(bytes: &[u8]) -> bool {
     bytes.len() == BYTES && !(bytes[6] >= 0x80 && (1..=0x80).contains(&bytes[8]))
 }
 
-/// What servers sort by: those of versions 1 to 5 by their last parts first, so that the time comes before its fractions.
+/// Returns the server's sort key. Versions 1 to 5 swap segments, so high time bits sort first.
 pub(crate) fn order(bytes: &[u8]) -> [u8; BYTES] {
     let mut natural = [0; BYTES];
     for (to, from) in natural.iter_mut().zip(bytes) {

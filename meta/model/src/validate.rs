@@ -1,5 +1,5 @@
-//! What makes a catalog valid: table definitions, shard keys, colocation and placements.
-//! The checks of single changes, and [`Catalog::validate`] for a whole catalog.
+//! Validation of table definitions, shard keys, colocation and placements, both for single changes
+//! and for a whole catalog ([`Catalog::validate`]).
 
 use crate::{
     apply::{check_name, limit, unknown},
@@ -28,7 +28,7 @@ pub(crate) struct Declared<'a> {
     pub(crate) home: ShardId,
 }
 
-/// Columns and keys name each other rightly.
+/// Checks that a table's columns and keys are consistent.
 pub(crate) fn definition(table: &Table) -> Result<(), ChangeError> {
     let wrong =
         |reason: String| Err(ChangeError::BadDefinition { table: table.name.clone(), reason });
@@ -41,7 +41,7 @@ pub(crate) fn definition(table: &Table) -> Result<(), ChangeError> {
     for column in &table.columns {
         check_name("column", &column.name)?;
         if !names.insert(column.name.to_lowercase()) {
-            return wrong(format!("column '{}' is there twice", column.name));
+            return wrong(format!("duplicate column name '{}'", column.name));
         }
     }
     for key in &table.unique_keys {
@@ -50,20 +50,20 @@ pub(crate) fn definition(table: &Table) -> Result<(), ChangeError> {
         }
         if let Some(column) = key.columns.iter().find(|name| table.column(name).is_none()) {
             return wrong(format!(
-                "unique key '{}' names the column '{column}', which is not there",
+                "unique key '{}' refers to column '{column}', which does not exist",
                 key.name
             ));
         }
     }
     match table.auto_increment {
         Some(index) if index >= table.columns.len() => {
-            wrong("its AUTO_INCREMENT column is not there".to_owned())
+            wrong("its AUTO_INCREMENT column does not exist".to_owned())
         }
         Some(_) | None => Ok(()),
     }
 }
 
-/// The shard-key columns of a new table and their types.
+/// Validates a shard key, and returns its column indexes and types.
 pub(crate) fn shard_key(
     table: &Table,
     columns: &[String],
@@ -73,7 +73,7 @@ pub(crate) fn shard_key(
         return wrong("it is a view".to_owned());
     }
     if columns.is_empty() {
-        return wrong("no shard-key column is named".to_owned());
+        return wrong("no shard-key column is specified".to_owned());
     }
     limit("shard-key columns", columns.len(), KEY_COLUMNS_MAX)?;
     let mut indexes = Vec::with_capacity(columns.len());
@@ -83,7 +83,7 @@ pub(crate) fn shard_key(
             return wrong(format!("it has no column '{name}'"));
         };
         if indexes.contains(&index) {
-            return wrong(format!("the column '{name}' is named twice"));
+            return wrong(format!("column '{name}' appears twice in the shard key"));
         }
         indexes.push(index);
         types.push(
@@ -94,8 +94,8 @@ pub(crate) fn shard_key(
     Ok((indexes, types))
 }
 
-/// Every unique key of a sharded table contains the shard key, except one that is only
-/// the AUTO_INCREMENT column: the cluster's sequence keeps that one unique.
+/// Checks that every unique key of a sharded table contains the shard key. A key on the
+/// AUTO_INCREMENT column alone is exempt, because the cluster's sequence keeps it unique.
 pub(crate) fn unique_keys(table: &Table) -> Result<(), ChangeError> {
     let shard_key = table.key_column_names();
     for key in &table.unique_keys {
@@ -115,7 +115,7 @@ pub(crate) fn unique_keys(table: &Table) -> Result<(), ChangeError> {
     Ok(())
 }
 
-/// After a new definition the key columns still fit the group.
+/// Checks that the key columns of an altered table are still compatible with its group.
 pub(crate) fn key_types_stay(
     catalog: &Catalog,
     table: &Table,
@@ -130,14 +130,14 @@ pub(crate) fn key_types_stay(
         Some((ours, theirs)) => Err(ChangeError::BadKey {
             table: table.name.clone(),
             reason: format!(
-                "its shard-key column would become {ours}, whose values have other places than those of {theirs}; \
-                 keep its type"
+                "its shard-key column would change to {ours}, which maps values to shards \
+                 differently from {theirs}; keep the current type"
             ),
         }),
     }
 }
 
-/// The group of the table that a new one is colocated with.
+/// Validates a COLOCATE clause and returns the group to join.
 pub(crate) fn colocation(
     catalog: &Catalog,
     table: &Table,
@@ -156,7 +156,7 @@ pub(crate) fn colocation(
         return Err(unknown("table", &format!("{}.{}", with.database, with.table)));
     };
     let Some(group) = other.group(catalog) else {
-        return wrong("that one is not sharded".to_owned());
+        return wrong("the other table is not sharded".to_owned());
     };
     let (same_function, has_units) = match (declared.function, &group.placement) {
         (ShardingFunction::Hash, Placement::Hash(_)) => (true, false),
@@ -170,14 +170,15 @@ pub(crate) fn colocation(
         ) => (false, false),
     };
     if !same_function {
-        return wrong("they have different sharding functions; use the same one".to_owned());
+        return wrong("the tables have different sharding functions; use the same one".to_owned());
     }
     if has_units {
-        return wrong("it follows that one's placement; leave out its own VALUES".to_owned());
+        return wrong("it inherits the other table's placement; remove VALUES".to_owned());
     }
     if key_types.len() != group.key_types.len() {
         return wrong(format!(
-            "its shard key has {} columns, that one's has {}; name as many",
+            "its shard key has {} columns but the other table's has {}; use the same number of \
+             columns",
             key_types.len(),
             group.key_types.len()
         ));
@@ -185,12 +186,13 @@ pub(crate) fn colocation(
     match first_mismatch(key_types, &group.key_types) {
         None => Ok(group.id),
         Some((ours, theirs)) => wrong(format!(
-            "its shard-key column is {ours} and that one's is {theirs}; declare the same type and collation"
+            "its shard-key column is {ours} but the other table's is {theirs}; declare the same \
+             type and collation"
         )),
     }
 }
 
-/// The placement of a new group.
+/// Builds and validates the placement of a new group.
 pub(crate) fn placement(
     catalog: &Catalog,
     table: &Table,
@@ -232,7 +234,7 @@ fn list_values(table: &Table, units: &[ListUnit]) -> Result<BTreeMap<Key, ShardI
     Ok(values)
 }
 
-/// Bounds ascend, keys fit their columns, owners exist.
+/// Checks that bounds are increasing, keys fit their columns, and owners exist.
 pub(crate) fn check_placement(
     catalog: &Catalog,
     table: &str,
@@ -252,11 +254,11 @@ pub(crate) fn check_placement(
         Placement::Range(units) => {
             limit("intervals", units.len(), RANGE_UNITS_MAX)?;
             if units.is_empty() {
-                return wrong("it has no interval".to_owned());
+                return wrong("no range is defined".to_owned());
             }
             let (last, others) = (units.len() - 1, &units[..units.len() - 1]);
             if others.iter().any(|unit| unit.less_than.is_none()) {
-                return wrong("MAXVALUE is not the last bound".to_owned());
+                return wrong("MAXVALUE can only be the last bound".to_owned());
             }
             let bounds: Vec<&Key> =
                 units.iter().filter_map(|unit| unit.less_than.as_ref()).collect();
@@ -268,14 +270,14 @@ pub(crate) fn check_placement(
             }
             let ascending = |pair: &[&Key]| compare_keys(pair[0], pair[1], types) == Ordering::Less;
             if !bounds.windows(2).all(ascending) {
-                return wrong("the bounds do not ascend".to_owned());
+                return wrong("range bounds must be strictly increasing".to_owned());
             }
             Ok(())
         }
         Placement::List(map) => {
             limit("listed values", map.values.len(), LIST_KEYS_MAX)?;
             if map.values.is_empty() && map.default.is_none() {
-                return wrong("it lists no value".to_owned());
+                return wrong("no values are listed".to_owned());
             }
             if !map.values.keys().all(fits) {
                 return wrong("a listed value does not fit the shard-key columns".to_owned());
@@ -293,11 +295,11 @@ fn first_mismatch<'a>(
 }
 
 impl Catalog {
-    /// Whether all parts of the catalog agree with each other. [`Catalog::apply`] keeps it
-    /// so; a catalog from elsewhere is checked with this.
+    /// Checks that the catalog is internally consistent. [`Catalog::apply`] preserves this; use it
+    /// to check a catalog from another source.
     ///
     /// # Errors
-    /// The first contradiction, as the change that would have made it.
+    /// The first inconsistency, reported as the error of the change that would have caused it.
     pub fn validate(&self) -> Result<(), ChangeError> {
         for (id, shard) in &self.shards {
             if shard.id != *id || self.last_ids.shard < id.0 {
@@ -366,7 +368,7 @@ impl Catalog {
                 {
                     return Err(ChangeError::BadKey {
                         table: table.name.clone(),
-                        reason: "its group has another number of key columns".to_owned(),
+                        reason: "its group has a different number of key columns".to_owned(),
                     });
                 }
                 check_placement(self, &table.name, &group.placement, &group.key_types)

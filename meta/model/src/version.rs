@@ -1,5 +1,5 @@
 //! The cluster version, which is also the format version of all metadata: the Raft log, snapshots
-//! and the metadata protocol. `docs/formats.md` says how to add a field or a variant.
+//! and the metadata protocol. `docs/internals/formats.md` explains how to add a field or a variant.
 //!
 //! Each field and variant states the version that introduced it, so one type reads and writes every
 //! version: [`Since`] marks a field, and [`Requires`] marks a variant.
@@ -89,7 +89,7 @@ thread_local! {
 /// function types have all their fields, as in JSON.
 ///
 /// # Errors
-/// `convert` met a value of a later version.
+/// `convert` encountered a value that requires a later version.
 pub fn in_version<T>(
     version: ClusterVersion,
     convert: impl FnOnce() -> T,

@@ -1,20 +1,20 @@
-//! Zones: machines that may fail together, such as those of one data centre. Which zone a machine or one of its
-//! processes is in is a record of the catalog, by its address.
+//! Zones: groups of machines that may fail together, such as one data center. Catalog records map
+//! the address of a machine, or of one process on it, to a zone.
 
 use crate::{catalog::Catalog, record::Record};
 
-/// The kind of these records.
+/// The record kind for zones.
 pub const ZONE: &str = "zone";
 
 impl Catalog {
-    /// The zone of what listens there; that of its machine where it has none of its own.
+    /// Returns the zone of the process at this address, falling back to that of its host.
     pub fn zone_of(&self, host: &str, port: u16) -> Option<&str> {
         let zones = self.records.get(ZONE)?;
         let zone = zones.get(&format!("{host}:{port}")).or_else(|| zones.get(host));
         zone.map(|Record { text, .. }| &**text)
     }
 
-    /// The same for `host:port`, with an IPv6 address in brackets or without.
+    /// Like [`Catalog::zone_of`] for `host:port`. Brackets around an IPv6 address are optional.
     pub fn zone_at(&self, place: &str) -> Option<&str> {
         let (host, port) = place.rsplit_once(':')?;
         self.zone_of(host.trim_matches(['[', ']']), port.parse().ok()?)

@@ -1,4 +1,4 @@
-//! The ring: what a subscriber at any position gets, and that it is bounded.
+//! Tests what a subscriber gets at each position in the ring, and that the ring is bounded.
 
 use super::{Hub, Next};
 use shardline_meta_client::{codec::Message, rpc::WatchEvent};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 fn push(hub: &Hub, catalog: &mut Catalog, name: &str) {
     let change = Arc::new(Change::SetCluster { name: name.to_owned() });
-    // The hub trusts its caller: what the change does is not its business.
+    // The hub does not interpret the change, so it need not be applied.
     catalog.epoch.0 += 1;
     hub.push(Arc::new(catalog.clone()), &change).unwrap();
 }

@@ -1,4 +1,4 @@
-//! The pure application of commands.
+//! Tests of applying commands to the replicated state.
 
 use super::{REMEMBERED_MAX, State};
 use crate::command::{Command, Outcome};
@@ -59,7 +59,7 @@ fn a_request_older_than_memory_is_refused_and_a_fresh_one_is_not() {
     }
     let epoch = state.epoch();
     assert_eq!(apply(&mut state, &old), Outcome::Forgotten { epoch });
-    // The oldest remembered one is still known.
+    // The oldest retained request is still deduplicated.
     assert_eq!(epoch_of(&apply(&mut state, &rename(1, Epoch(1)))), Epoch(2));
     assert_eq!(state.epoch(), epoch);
     assert_eq!(epoch_of(&apply(&mut state, &rename(99_999, epoch))), Epoch(epoch.0 + 1));

@@ -1,5 +1,5 @@
-//! A disk that fails under the log: the node stops with the reason and acknowledges nothing
-//! that is not stored.
+//! Tests that when the log's disk fails, the node stops with the cause and acknowledges nothing
+//! that it has not stored.
 
 use crate::{
     config::{Config, Timing},
@@ -23,7 +23,7 @@ use std::{
 };
 use tokio::net::TcpListener;
 
-/// A file whose disk becomes full when told so.
+/// A file that reports a full disk while `full` is set.
 #[derive(Debug)]
 struct Disk {
     file: FileBackend,

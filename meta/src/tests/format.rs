@@ -35,7 +35,7 @@ type Sent = (Request, Response, WatchEvent, Question, Answer);
 fn no_metadata_type_changes_without_a_new_cluster_version() {
     for version in ClusterVersion::FIRST.0..=ClusterVersion::CURRENT.0 {
         let mut found = String::new();
-        // The walk meets the variants of later versions, and leaves them out.
+        // The walk encounters variants of later versions and omits them.
         let _ = in_version(ClusterVersion(version), || {
             found = Walker::binary(&[("end", "16384")]).layout::<(Stored, Sent)>();
         });

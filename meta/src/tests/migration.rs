@@ -24,7 +24,7 @@ fn next_index() -> u64 {
     fixture::json_lines("metadata/log.jsonl.gz").len() as u64 + 1
 }
 
-/// A file in memory. When it has no writes left it stays as kill -9 would leave it.
+/// An in-memory file. Once `writes_left` is 0, it stays as kill -9 would leave it.
 #[derive(Clone, Debug)]
 struct File(Arc<Mutex<Content>>);
 

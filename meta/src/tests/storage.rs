@@ -1,5 +1,5 @@
-//! Raft's own storage suite over the real log and snapshot files, and what must survive
-//! closing and opening them.
+//! Runs openraft's storage test suite on the real log and snapshot files, and tests that their
+//! contents survive a restart.
 
 use crate::{
     command::{Command, MetaRaft},

@@ -1,4 +1,4 @@
-//! Nodes in distant sites: every link between them is delayed.
+//! Tests of nodes at distant sites, with latency added to every link.
 
 use crate::harness::{Cluster, add_shard, create_database, eventually};
 use shardline_meta::Timing;

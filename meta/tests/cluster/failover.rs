@@ -1,4 +1,4 @@
-//! The leader dies under load: nothing acknowledged is lost, nothing happens twice.
+//! Tests that killing the leader under load loses no acknowledged change and applies none twice.
 
 use crate::harness::{Cluster, create_database, eventually, make_table};
 use shardline_meta::Timing;
@@ -20,7 +20,7 @@ async fn killing_the_leader_loses_nothing_and_repeats_nothing() {
 
     let mut creators = JoinSet::new();
     for creator in 0..CREATORS {
-        // Two clients: what one does, the other sees.
+        // Use two clients, so that each must observe the other's changes.
         let client = if creator % 2 == 0 { client.clone() } else { cluster.client().await };
         creators.spawn(async move {
             for number in 0..DATABASES_EACH {

@@ -23,7 +23,7 @@ use std::{
 use tempfile::TempDir;
 use tokio::{runtime::Runtime, task::JoinHandle};
 
-/// No wait in these tests is longer.
+/// Timeout for every wait in these tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A loopback address that belongs to this process alone: 127.64.0.0 plus its 22-bit id.
@@ -40,12 +40,12 @@ fn unused_address() -> String {
 pub(crate) struct Cluster {
     folder: TempDir,
     pub(crate) members: BTreeMap<u64, String>,
-    /// Where the nodes listen whose member address is a relay.
+    /// The real listen addresses of nodes whose member address is a relay.
     relayed: BTreeMap<u64, String>,
     pub(crate) timing: Timing,
     pub(crate) tls: Option<TlsFiles>,
     nodes: BTreeMap<u64, Node>,
-    /// The clients' end of life.
+    /// Stops the clients.
     pub(crate) shutdown: Shutdown,
 }
 
@@ -56,7 +56,7 @@ struct Node {
 }
 
 impl Cluster {
-    /// All nodes started.
+    /// Starts a cluster of `size` nodes.
     pub(crate) async fn start(size: u64, timing: Timing) -> Self {
         Self::start_with(size, timing, |_| None).await
     }
@@ -69,7 +69,7 @@ impl Cluster {
         Self::new(size, timing, tls).started().await
     }
 
-    /// All nodes started, each behind a relay that adds this round trip to every exchange.
+    /// Starts a cluster with each node behind a relay that adds `round_trip` of latency.
     pub(crate) async fn start_distant(size: u64, timing: Timing, round_trip: Duration) -> Self {
         let mut cluster = Self::new(size, timing, |_| None);
         for (id, address) in &cluster.members {
@@ -115,7 +115,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a node, waiting for a killed one to let go of its port and files.
+    /// Starts a node, waiting for a killed predecessor to release its port and files.
     pub(crate) async fn start_node(&mut self, id: u64) {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -138,7 +138,7 @@ impl Cluster {
         self.nodes.insert(id, Node { runtime, shutdown, running });
     }
 
-    /// Starts more nodes, which are told of these members; nobody knows of them yet.
+    /// Starts additional nodes configured with `members`, without adding them to the cluster.
     pub(crate) async fn join(&mut self, new: &[u64], members: &[u64]) {
         for id in new {
             self.members.insert(*id, unused_address());
@@ -151,12 +151,12 @@ impl Cluster {
         self.members = all;
     }
 
-    /// Ends a node without a word.
+    /// Kills a node without a clean shutdown.
     pub(crate) fn kill(&mut self, id: u64) {
         self.nodes.remove(&id).unwrap().runtime.shutdown_background();
     }
 
-    /// Ends a node as an operator does.
+    /// Shuts a node down cleanly.
     pub(crate) async fn stop(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
         node.shutdown.trigger();
@@ -174,7 +174,7 @@ impl Cluster {
         MetaClient::connect(self.client_config(), &self.shutdown).await.unwrap()
     }
 
-    /// The leader, once there is one.
+    /// Waits for a running leader and returns its id.
     pub(crate) async fn leader(&self, client: &MetaClient) -> u64 {
         eventually("there is a leader", || async {
             client.cluster_status().await.ok()?.leader.filter(|id| self.nodes.contains_key(id))

@@ -1,4 +1,4 @@
-//! Proxy ids: one holder each, over silence, leader changes and a service that is away.
+//! Tests that a proxy id has one holder despite unresponsive proxies, elections and outages.
 
 use crate::harness::{Cluster, PATIENCE, eventually, rename};
 use shardline_base::Shutdown;
@@ -38,14 +38,14 @@ async fn an_id_is_reused_after_its_release_or_its_time_and_not_before() {
         (lease.acknowledged == Some(Epoch(7))).then_some(())
     })
     .await;
-    // Renewed well past its first time.
+    // Renewals keep the leases valid past their first TTL.
     tokio::time::sleep(TTL).await;
     assert!(first.valid() && second.valid());
     second.release().await;
     let third = client.lease(proxy("c")).await.unwrap();
     assert_eq!((third.proxy_id(), third.incarnation()), (ProxyId(2), Incarnation(3)));
 
-    // A process that dies does not release: its client is stopped under it.
+    // Simulate a crash, which does not release the lease, by stopping the client.
     let mortal = Shutdown::new();
     let doomed = MetaClient::connect(cluster.client_config(), &mortal).await.unwrap();
     let silent = doomed.lease(proxy("d")).await.unwrap();
@@ -105,7 +105,7 @@ async fn an_incarnation_is_listed_until_it_is_swept() {
     assert_eq!(listed().await, []);
     assert_eq!(client.lease(proxy("a")).await.unwrap().incarnation(), Incarnation(2));
 
-    // Alone, a node cannot say what is so now.
+    // Without a majority, a node cannot confirm its status.
     let leader = cluster.leader(&client).await;
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.kill(id);

@@ -1,5 +1,5 @@
-//! Whole metadata clusters in one process, over real loopback TCP and real files. Each node
-//! has a runtime of its own; killing a node drops the runtime with everything on it.
+//! Integration tests that run whole metadata clusters in one process, over loopback TCP and real
+//! files. Each node has its own runtime; killing a node drops that runtime and all its tasks.
 
 #![expect(clippy::unwrap_used, reason = "the harness of a test fails with its test")]
 

@@ -1,11 +1,11 @@
-//! Nodes come, go and forget.
+//! Tests of adding and removing nodes, and of nodes that lose their data.
 
 use crate::harness::{Cluster, eventually, rename};
 use shardline_meta::Timing;
 use shardline_meta_client::{MetaClient, NodeRole};
 use std::{collections::BTreeSet, time::Duration};
 
-/// Lets a node that runs follow, waits until it has everything, and makes these the voters.
+/// Adds the `new` nodes as learners, waits for them to catch up, and makes `all` the voters.
 async fn become_voters(client: &MetaClient, cluster: &Cluster, new: &[u64], all: &[u64]) {
     for id in new {
         client.add_node(*id, cluster.members[id].clone()).await.unwrap();
@@ -33,13 +33,13 @@ async fn a_lost_node_is_replaced_while_the_service_works() {
     become_voters(&client, &cluster, &[4], &[1, 2, 4]).await;
     client.propose(rename("replaced")).await.unwrap();
 
-    // It counts: with it and one more there is a majority. This client was never told of it.
+    // The new node counts toward the majority, although this client was not configured with it.
     let leader = cluster.leader(&client).await;
     cluster.kill(leader);
     client.propose(rename("after")).await.unwrap();
     assert_eq!(client.catalog().cluster, "after");
 
-    // One that nobody reaches does not stay for ever.
+    // An unreachable learner is removed.
     client.add_node(9, "127.0.0.1:1".to_owned()).await.unwrap();
     client.set_voters([1, 2, 4].into()).await.unwrap();
     eventually("only voters are left", || async {
@@ -49,7 +49,7 @@ async fn a_lost_node_is_replaced_while_the_service_works() {
     .await;
 
     let refused = client.add_node(5, cluster.members[&4].clone()).await.unwrap_err().to_string();
-    assert!(refused.contains("of its own"), "{refused}");
+    assert!(refused.contains("unique id and address"), "{refused}");
     let refused = client.set_voters([2, 4].into()).await.unwrap_err().to_string();
     assert!(refused.contains("1, 3 or 5"), "{refused}");
 }
@@ -89,7 +89,7 @@ async fn who_has_forgotten_does_not_vote_for_who_never_knew() {
     cluster.stop(forgets).await;
     std::fs::remove_dir_all(cluster.data_dir(forgets)).unwrap();
 
-    // These two are a majority that does not know of the last change.
+    // These two form a majority that lacks the last change.
     cluster.start_node(behind).await;
     cluster.start_node(forgets).await;
     tokio::time::sleep(Duration::from_secs(3)).await;

@@ -1,4 +1,4 @@
-//! What a node has acknowledged is there after any end and a new start.
+//! Tests that acknowledged changes survive clean stops and crashes.
 
 use crate::harness::{Cluster, PATIENCE, create_database, eventually, make_table, rename};
 use shardline_meta::Timing;
@@ -46,7 +46,7 @@ async fn a_follower_that_lost_its_disk_gets_a_snapshot() {
     let client = cluster.client().await;
     client.propose(rename("before")).await.unwrap();
     let leader = cluster.leader(&client).await;
-    // Node 1 would initialise a cluster that it does not know: take it if it can be had.
+    // Prefer wiping node 1, because it is the one that would initialize a new cluster.
     let wiped = if leader == 1 { 2 } else { 1 };
     let other = 6 - leader - wiped;
     cluster.stop(wiped).await;
@@ -65,7 +65,7 @@ async fn a_follower_that_lost_its_disk_gets_a_snapshot() {
     .await;
     assert!(cluster.data_dir(wiped).join("snapshot").exists());
 
-    // Its vote and disk now count: the third node goes, then the leader changes.
+    // The wiped node must count again: kill the third node, then force a leader change.
     cluster.kill(other);
     client.propose(rename("with the wiped node")).await.unwrap();
     cluster.start_node(other).await;

@@ -1,5 +1,4 @@
-//! Mutual TLS between nodes and with clients: who has no certificate of the authority gets
-//! nothing.
+//! Tests of mutual TLS: peers without a certificate signed by the CA are rejected.
 
 use crate::harness::{Cluster, own_host, rename};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -7,7 +6,7 @@ use shardline_meta::Timing;
 use shardline_meta_client::{MetaClient, TlsFiles};
 use std::{fs, path::Path};
 
-/// An authority and one certificate for the loopback, as files in a new folder.
+/// Writes a CA and one loopback certificate to a new directory.
 fn make_files(folder: &Path) -> TlsFiles {
     fs::create_dir_all(folder).unwrap();
     let mut authority = CertificateParams::new(Vec::new()).unwrap();

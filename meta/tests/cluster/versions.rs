@@ -1,4 +1,4 @@
-//! The cluster version: it rises only when everybody supports it, and older builds stay out after.
+//! Tests that the cluster version rises only when all support it, then excludes older builds.
 
 use crate::harness::{Cluster, PATIENCE, eventually, rename};
 use shardline_meta::Timing;

@@ -1,4 +1,4 @@
-//! The catalog stream: each epoch once and in order, and a snapshot where there is a gap.
+//! Tests that the catalog stream delivers each epoch once and in order, or a snapshot after a gap.
 
 use crate::harness::{Cluster, rename};
 use shardline_meta::Timing;
@@ -95,7 +95,7 @@ async fn the_oldest_catalog_in_use_is_the_oldest_that_somebody_holds() {
     drop(first);
     held.drain(..2);
     assert_eq!(client.oldest_in_use(), third);
-    // One in between that is let go changes nothing.
+    // Dropping a catalog other than the oldest changes nothing.
     held.remove(1);
     assert_eq!(client.oldest_in_use(), third);
     held.clear();

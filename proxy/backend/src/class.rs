@@ -1,27 +1,27 @@
-//! Kinds of backend connections: what was agreed at the handshake cannot be changed
-//! later, so a session can only use a connection that agreed the same.
+//! Classes of backend connections. Capabilities negotiated in the handshake cannot change later, so
+//! a session can only use a connection that negotiated the same ones.
 
-/// What a session needs of its backend connections.
+/// The properties that a session requires of its backend connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnClass {
     /// CLIENT_DEPRECATE_EOF: results are forwarded undecoded, so both sides must agree.
     pub deprecate_eof: bool,
-    /// CLIENT_FOUND_ROWS: an UPDATE counts the rows it found, not those it changed.
+    /// CLIENT_FOUND_ROWS: UPDATE reports matched rows instead of changed rows.
     pub found_rows: bool,
-    /// CLIENT_SESSION_TRACK: OK packets carry changes of the session.
+    /// CLIENT_SESSION_TRACK: OK packets carry session state changes.
     pub session_track: bool,
-    /// MariaDB's EXTENDED_METADATA: columns are forwarded undecoded, too.
+    /// MariaDB's EXTENDED_METADATA: column definitions are forwarded undecoded.
     pub extended_metadata: bool,
-    /// A database is chosen. No command takes that back, so a session without one needs
-    /// a connection without one; a session with one can use both.
+    /// A default database is selected. No command deselects it, so a session without one needs a
+    /// connection without one; a session with one can use either.
     pub database: bool,
 }
 
 impl ConnClass {
-    /// How many classes there are.
+    /// The number of classes.
     pub const COUNT: usize = 32;
 
-    /// A number below [`ConnClass::COUNT`].
+    /// Returns the class's index, which is below [`ConnClass::COUNT`].
     pub fn index(self) -> usize {
         usize::from(self.deprecate_eof)
             | usize::from(self.found_rows) << 1
@@ -42,36 +42,36 @@ impl ConnClass {
     }
 }
 
-/// One of the proxy's threads. A backend connection belongs to the one that opened it:
-/// used there, its answer wakes no other thread.
+/// A proxy worker thread. A backend connection belongs to the thread that opened it: when used
+/// there, its responses wake no other thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub u16);
 
-/// Where somebody stands among those who wait for a connection.
+/// Priority in the queue for a pooled connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Rank {
-    /// Behind all who have come before.
+    /// Served in arrival order, after all holders.
     #[default]
     Usual,
-    /// A transaction that keeps connections from others while it waits: before those who have none.
+    /// A transaction that holds other connections while it waits; served before `Usual`.
     Holder,
-    /// A holder with a pass, who does not wait: see [`crate::reserve`].
+    /// A holder with an overflow permit: it opens a connection over the limit instead of waiting.
     Pass,
 }
 
-/// What somebody wants of a pool.
+/// A request for a pooled connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// What must have been agreed.
+    /// The required connection class.
     pub class: ConnClass,
-    /// Where it will be used.
+    /// The thread that will use the connection.
     pub worker: WorkerId,
-    /// Who is served first.
+    /// The request's priority in the queue.
     pub rank: Rank,
 }
 
 impl From<ConnClass> for Wanted {
-    /// On the first thread: for a process that has one.
+    /// Requests a connection on the first thread; for single-threaded processes.
     fn from(class: ConnClass) -> Self {
         Wanted { class, ..Wanted::default() }
     }

@@ -3,17 +3,17 @@
 /// Which servers of a shard a session reads from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReadFrom {
-    /// The one that takes writes.
+    /// The shard's primary.
     #[default]
     Primary,
-    /// A replica, best one of the proxy's zone.
+    /// A replica, preferably in the proxy's zone.
     Replica,
-    /// One of the proxy's zone, best the primary.
+    /// A server in the proxy's zone, preferably the primary.
     Nearest,
 }
 
 impl ReadFrom {
-    /// As it is written.
+    /// Returns the name used in settings.
     pub fn name(self) -> &'static str {
         match self {
             ReadFrom::Primary => "primary",
@@ -22,14 +22,14 @@ impl ReadFrom {
         }
     }
 
-    /// What is meant by a name.
+    /// Parses a name, ignoring case.
     pub fn of(name: &str) -> Option<Self> {
         let all = [ReadFrom::Primary, ReadFrom::Replica, ReadFrom::Nearest];
         all.into_iter().find(|one| one.name().eq_ignore_ascii_case(name))
     }
 }
 
-/// The account by which the proxy connects to the shards.
+/// The account that the proxy uses to connect to the shards.
 #[derive(Clone)]
 pub struct BackendAccount {
     /// User name.

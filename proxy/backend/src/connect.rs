@@ -1,5 +1,5 @@
-//! Opening a connection to a shard's server: by its Unix socket where that exists, else
-//! over TCP; and the state that every connection begins with.
+//! Opens a connection to a shard's server, over its Unix socket if that exists and otherwise over
+//! TCP, and puts it in the initial session state.
 
 use crate::{
     BackendError, ConnClass,
@@ -23,14 +23,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What makes `Names::utf8mb4` true whatever the server's configuration does to the
-/// character set of the handshake.
+/// Establishes `Names::utf8mb4` even if the server is configured to override the character set of
+/// the handshake.
 const FIRST_STATEMENT: &[u8] = b"SET NAMES utf8mb4 COLLATE utf8mb4_general_ci";
 
-/// Time between two attempts while a server's queue of connections is full.
+/// Delay between connection attempts while the server's listen backlog is full.
 const QUEUE_FULL_WAIT: Duration = Duration::from_millis(5);
 
-/// Connect, log in, and bring the connection to the state that it is known to begin with.
+/// Connects, logs in and sets the initial session state.
 pub async fn connect(
     shard: ShardId,
     name: &Arc<str>,
@@ -50,13 +50,15 @@ pub async fn connect(
             _ => None,
         },
     })?;
-    // Its columns would be read as others than they are.
+    // The client would misparse this server's column definitions.
     if class.extended_metadata && !backend.capabilities.contains(Capabilities::EXTENDED_METADATA) {
         return Err(BackendError::Connect {
             name: name.clone(),
             address: address_text(address).into(),
-            reason: "the proxy greets as a MariaDB, and this server is none of 10.6 or newer"
-                .into(),
+            reason:
+                "the proxy identifies itself as MariaDB, but this server is not MariaDB 10.6 or \
+                 later"
+                    .into(),
             at_login: true,
             server: None,
         });
@@ -74,7 +76,7 @@ pub async fn connect(
     Ok(connection)
 }
 
-/// A Unix socket whose queue is full refuses at once where TCP would wait: wait here.
+/// Connects, retrying on a full backlog: there a Unix socket fails at once, whereas TCP waits.
 async fn connect_patiently(options: &ConnectOptions) -> Result<Backend, ConnectError> {
     let started = Instant::now();
     loop {
@@ -106,7 +108,7 @@ fn options(
     options.capabilities = capabilities(class);
     options.connect_timeout = config.connect_timeout;
     options.max_allowed_packet = config.packet_bytes_max;
-    // Nobody sits between two processes of one machine.
+    // A loopback connection has no man in the middle.
     options.ask_public_key = address.host == "localhost"
         || address.host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     if socket.is_none() {
@@ -118,14 +120,14 @@ fn options(
     options
 }
 
-/// Without MULTI_STATEMENTS: a server that refuses a second statement is a second guard
-/// behind the router's own splitting.
+/// Returns the capabilities to request. MULTI_STATEMENTS is left out, so that the server rejects a
+/// second statement that the router's own splitting missed.
 fn capabilities(class: ConnClass) -> Capabilities {
     let mut wanted = Capabilities::CLIENT
         .difference(Capabilities::MULTI_STATEMENTS)
         .difference(Capabilities::DEPRECATE_EOF)
         .difference(Capabilities::SESSION_TRACK)
-        // Only LOAD DATA answers such a request, and with what a client has sent.
+        // Only LOAD DATA answers a file request, and only with data that a client sent.
         .union(Capabilities::LOCAL_FILES);
     if class.deprecate_eof {
         wanted = wanted.union(Capabilities::DEPRECATE_EOF);

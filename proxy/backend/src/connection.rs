@@ -1,6 +1,6 @@
-//! One connection to a shard's server: what it has applied and prepared, and whether it
-//! may serve another session. It runs small commands of the proxy itself; a client's
-//! commands are queued and relayed by the session through [`BackendConnection::wire`].
+//! A connection to a shard's server: its session state, its prepared statements, and whether
+//! another session may reuse it. It runs the proxy's own small commands; the session queues and
+//! relays client commands through [`BackendConnection::wire`].
 
 use crate::{
     BackendError, ConnClass, Login,
@@ -26,18 +26,18 @@ use std::{io, sync::Arc};
 /// COM_QUIT as a packet.
 const QUIT: [u8; 5] = [1, 0, 0, 0, 1];
 
-/// How far a connection is with its commands.
+/// The connection's position in the request/response cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
-    /// Every answer has been read.
+    /// Every response has been read.
     Quiet,
-    /// An answer is outstanding.
+    /// A response is outstanding.
     Answering,
-    /// Of no further use.
+    /// The connection is unusable.
     Broken,
 }
 
-/// What a handshake settled.
+/// The result of a handshake.
 #[derive(Debug)]
 pub struct Opened {
     pub connection: Connection,
@@ -60,23 +60,23 @@ pub struct BackendConnection {
     status: Status,
     condition: Condition,
     applied: SessionState,
-    /// Restore commands whose answers are outstanding, and the state they make.
+    /// The number of unanswered restore commands, and the state that they produce.
     restoring: Option<(usize, SessionState)>,
-    /// The number of the packet that answers the session's own command.
+    /// The sequence id of the first response packet to the session's own command.
     after_command: u8,
     /// SET TRANSACTION was sent and no transaction has begun since.
     characteristics_pending: bool,
     statements: Statements,
-    /// It has temporary tables.
+    /// The connection has temporary tables.
     scratch: bool,
     pub(super) told: Told,
-    /// Whose account it is logged in with.
+    /// The account that the connection is logged in with.
     login: Option<Login>,
-    /// Where its server may be left.
+    /// The registration that lets the pool abort the connection when the primary changes.
     cuttable: Option<Cuttable>,
 }
 
-/// The server's "Can't create more than max_prepared_stmt_count statements".
+/// ER_MAX_PREPARED_STMT_COUNT_REACHED.
 const TOO_MANY: u16 = 1461;
 
 impl BackendConnection {
@@ -110,7 +110,7 @@ impl BackendConnection {
         }
     }
 
-    /// The shard.
+    /// The shard that the connection leads to.
     pub fn shard(&self) -> ShardId {
         self.shard
     }
@@ -120,13 +120,13 @@ impl BackendConnection {
         &self.name
     }
 
-    /// The server's own number of the connection, for KILL.
+    /// The server's connection id, for KILL.
     pub fn thread_id(&self) -> u32 {
         self.thread_id
     }
 
-    /// The incarnation whose account it is logged in with; None for the configured account. What
-    /// an incarnation writes in a transaction over several shards it writes with its own.
+    /// The incarnation whose account is logged in; `None` for the configured account. An
+    /// incarnation must use its own account for all writes of a distributed transaction.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.login.as_ref()?.incarnation
     }
@@ -139,17 +139,17 @@ impl BackendConnection {
         self.cuttable = Some(cuttable);
     }
 
-    /// What was agreed at the handshake.
+    /// The capabilities negotiated in the handshake.
     pub fn capabilities(&self) -> Capabilities {
         self.capabilities
     }
 
-    /// The server's version as it greets.
+    /// The server version from the handshake.
     pub fn server_version(&self) -> &str {
         &self.server_version
     }
 
-    /// The status of the last answer.
+    /// The server status flags of the last response.
     pub fn status(&self) -> Status {
         self.status
     }
@@ -159,31 +159,30 @@ impl BackendConnection {
         self.status.contains(Status::IN_TRANS)
     }
 
-    /// What the connection has applied.
+    /// The session state that is in effect on the connection.
     pub fn applied(&self) -> &SessionState {
         &self.applied
     }
 
-    /// The class for the pool: the one it was opened with, and whether a database is
-    /// chosen now.
+    /// The pool class: the handshake's class, plus whether a database is currently selected.
     pub fn class(&self) -> ConnClass {
         ConnClass { database: self.applied.database().is_some(), ..self.opened_class }
     }
 
-    /// The connection below, for queueing a client's command and relaying its answer.
+    /// The underlying connection, for queueing a client's command and relaying the response.
     pub fn wire(&mut self) -> &mut Connection {
         &mut self.connection
     }
 
-    /// Start a command of the session: from here to [`Self::response_ended`] the
-    /// connection cannot go back to the pool. The next packet queued has number 0.
+    /// Starts a session command. The connection cannot return to the pool until
+    /// [`Self::response_ended`]. The next queued packet has sequence id 0.
     pub fn response_begins(&mut self) -> &mut Connection {
         self.mark_answering();
         self.connection.set_sequence(0);
         &mut self.connection
     }
 
-    /// The answer was read to its end.
+    /// Records that the response was read completely.
     pub fn response_ended(&mut self, status: Status) {
         self.status = status;
         if status.contains(Status::IN_TRANS) {
@@ -194,22 +193,22 @@ impl BackendConnection {
         }
     }
 
-    /// Answers to what went before it were read; that of the session's own command is next.
-    /// Its number is the one that [`Self::finish_restore`] found: a large command has
+    /// Prepares to read the response to the session's own command, after those pipelined before it.
+    /// Uses the sequence id saved by [`Self::finish_restore`], because a large command spans
     /// several packets.
     pub fn response_resumes(&mut self) {
         self.mark_answering();
         self.connection.set_sequence(self.after_command);
     }
 
-    /// The answer was read to its end, and was an error: its packet has no status.
+    /// Records that the response ended with an ERR packet, which carries no status.
     pub fn response_failed(&mut self) {
         if self.condition == Condition::Answering {
             self.condition = Condition::Quiet;
         }
     }
 
-    /// The answer was followed to its end.
+    /// Records the end of a relayed response.
     pub fn answered(&mut self, end: &End) {
         match end.kind {
             EndKind::Err => self.response_failed(),
@@ -217,8 +216,8 @@ impl BackendConnection {
         }
     }
 
-    /// Whether a statement can be sent with nothing before it: the session's state is
-    /// applied, and the server has said nothing out of turn.
+    /// Whether a statement can be sent with no preceding command: the session's state is applied
+    /// and the server has sent no unsolicited data.
     pub fn is_ready_for(&mut self, wanted: &SessionState) -> bool {
         if !self.connection.buffered().is_empty() || wanted.next_transaction().is_some() {
             return false;
@@ -226,34 +225,34 @@ impl BackendConnection {
         if self.applied != *wanted {
             return false;
         }
-        // Equal now: next time the comparison is that of two pointers.
+        // Share the state, so that the next check only compares pointers.
         self.applied = wanted.clone();
         true
     }
 
-    /// Note that a command of the session changed what is applied (COM_INIT_DB or SET that
-    /// was sent as the client wrote it).
+    /// Records a state change made by a client command that was forwarded unchanged (COM_INIT_DB or
+    /// SET).
     pub fn note_applied(&mut self, applied: SessionState) {
         self.applied = applied;
     }
 
-    /// Never give the connection to another session.
+    /// Marks the connection as unusable, so that it is never reused.
     pub fn poison(&mut self) {
         self.condition = Condition::Broken;
     }
 
-    /// Whether it has temporary tables, which another session must not meet.
+    /// Sets whether the connection has temporary tables, which other sessions must not see.
     pub fn set_scratch(&mut self, scratch: bool) {
         self.scratch = scratch;
     }
 
-    /// Whether another session may use it: every answer is read, no transaction is open,
-    /// and what was set can be put back.
+    /// Whether another session may use the connection: all responses are read, no transaction is
+    /// open, it has no temporary tables, and its settings can be reset.
     pub fn is_clean(&self) -> bool {
         self.is_at_rest() && !self.scratch && self.applied.is_restorable()
     }
 
-    /// Whether the session that has it may go on with it later.
+    /// Whether the owning session can set the connection aside and resume using it later.
     pub(super) fn is_at_rest(&self) -> bool {
         self.condition == Condition::Quiet
             && !self.in_transaction()
@@ -263,24 +262,24 @@ impl BackendConnection {
             && self.connection.buffered().is_empty()
     }
 
-    /// Whether an answer is outstanding: the server may still be at work.
+    /// Whether a response is outstanding, so that the server may still be executing.
     pub(crate) fn is_answering(&self) -> bool {
         self.condition == Condition::Answering
     }
 
-    /// Whether it broke.
+    /// Whether the connection has failed.
     pub fn is_broken(&self) -> bool {
         self.condition == Condition::Broken
     }
 
-    /// Whether the server is silent, as it must be between commands: what it says then is
-    /// that it closes. Costs no system call while nothing came.
+    /// Whether the server has sent nothing since the last response; unsolicited data means that it
+    /// is closing the connection. Makes no system call unless data has arrived.
     pub fn is_quiet(&self) -> bool {
         if !self.connection.buffered().is_empty() {
             return false;
         }
         if self.connection.stream().is_tls() {
-            // TLS has messages of its own between commands.
+            // TLS may send its own records between commands.
             return true;
         }
         let mut byte = [0];
@@ -291,12 +290,12 @@ impl BackendConnection {
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Tell the server, if that is possible without waiting, and close.
+    /// Closes the connection, first sending COM_QUIT if that does not block.
     pub(crate) fn close(self) {
         if self.condition != Condition::Quiet || self.connection.stream().is_tls() {
             return;
         }
-        // Without it the server only logs an aborted connection.
+        // If the write fails, the server merely logs an aborted connection.
         let _ = match self.connection.stream().socket().kind() {
             Kind::Tcp(stream) => stream.try_write(&QUIT),
             Kind::Unix(stream) => stream.try_write(&QUIT),
@@ -304,14 +303,14 @@ impl BackendConnection {
     }
 }
 
-/// The session's state.
+/// Session state.
 impl BackendConnection {
-    /// Queue what makes `wanted` of the applied state; to be followed by a command in the
-    /// same write and then by [`Self::finish_restore`]. Costs next to nothing when the
-    /// state is applied already.
+    /// Queues the commands that change the applied state to `wanted`. The caller must add a command
+    /// to the same write and then call [`Self::finish_restore`]. Nearly free if the state is
+    /// already applied.
     ///
     /// # Errors
-    /// When no command can do it: take another connection.
+    /// No command can reach that state; use another connection.
     pub fn queue_restore(&mut self, wanted: &SessionState) -> Result<(), BackendError> {
         let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
@@ -320,7 +319,7 @@ impl BackendConnection {
             restore.change_role(role, &self.applied, wanted, is_mariadb);
         }
         if restore.is_empty() {
-            // Equal now: next time the comparison is that of two pointers.
+            // Share the state, so that the next check only compares pointers.
             self.applied = wanted.clone();
             return Ok(());
         }
@@ -340,19 +339,18 @@ impl BackendConnection {
         Ok(())
     }
 
-    /// Whether answers of [`Self::queue_restore`] are outstanding.
+    /// Whether responses to [`Self::queue_restore`] are outstanding.
     pub fn is_restoring(&self) -> bool {
         self.restoring.is_some()
     }
 
-    /// Read the answers of what [`Self::queue_restore`] queued, after the flush. The
-    /// answer of the command that follows is next, and its number is set. Not cancel-safe:
-    /// a cancelled call costs the connection.
+    /// Reads the responses to [`Self::queue_restore`] after the flush, and sets the sequence id for
+    /// the response to the following command. Not cancel-safe: cancelling loses the connection.
     ///
     /// # Errors
-    /// When the server refused a setting; the connection is of no use then.
+    /// The server rejected a setting; the connection is then unusable.
     pub async fn finish_restore(&mut self) -> Result<(), BackendError> {
-        // Where the session's own command ended.
+        // The sequence id that follows the session's own command.
         self.after_command = self.connection.sequence();
         let Some((answers, applied)) = self.restoring.take() else { return Ok(()) };
         for _ in 0..answers {
@@ -371,7 +369,7 @@ impl BackendConnection {
         Ok(())
     }
 
-    /// Apply `wanted` in a round trip of its own; any text of the session may follow. Not
+    /// Applies `wanted` in a separate round trip, after which any client SQL may be sent. Not
     /// cancel-safe.
     ///
     /// # Errors
@@ -388,10 +386,10 @@ impl BackendConnection {
     }
 }
 
-/// Small commands of the proxy itself. None is cancel-safe: a cancelled one costs the
-/// connection, never another session's answer.
+/// The proxy's own small commands. None is cancel-safe: cancelling one loses the connection, but
+/// never affects another session's response.
 impl BackendConnection {
-    /// Run a statement that returns no rows.
+    /// Runs a statement that returns no rows.
     ///
     /// # Errors
     /// [`BackendError::Server`] leaves the connection usable; others do not.
@@ -401,38 +399,38 @@ impl BackendConnection {
         Ok(ok)
     }
 
-    /// COM_PING.
+    /// Sends COM_PING.
     ///
     /// # Errors
-    /// When the server does not answer.
+    /// The server does not respond.
     pub async fn ping(&mut self) -> Result<(), BackendError> {
         self.send(Command::Ping).await?;
         self.read_ok_and_end().await.map(|_| ())
     }
 
-    /// The number of the statement of this text, if it was prepared here under a state like
-    /// `wanted`, which may still have to be applied. Allocates nothing.
+    /// Returns the statement id of `sql` if it was prepared here under a state equivalent to
+    /// `wanted`, which need not be applied yet. Does not allocate.
     pub fn prepared(&mut self, sql: &[u8], wanted: &SessionState) -> Option<u32> {
         self.statements.find(sql, wanted).map(|statement| statement.id)
     }
 
-    /// The statement of this text, if it is prepared here under the applied state.
+    /// Returns the prepared statement for `sql` under the applied state, if there is one.
     pub fn statement(&mut self, sql: &[u8]) -> Option<Arc<BackendStatement>> {
         self.statements.find(sql, &self.applied).cloned()
     }
 
-    /// How many statements are prepared here.
+    /// The number of statements prepared on this connection.
     pub fn statement_count(&self) -> usize {
         self.statements.len()
     }
 
-    /// Forget a statement that the server says it does not know or must have prepared anew.
+    /// Evicts a statement that the server reports as unknown or in need of re-preparation.
     pub fn forget_statement(&mut self, id: u32) {
         self.statements.remove(id);
     }
 
-    /// Prepare a statement under the applied state, or find it. Restore the session's
-    /// state first.
+    /// Prepares a statement under the applied state, or returns it from the cache. Restore the
+    /// session's state first.
     ///
     /// # Errors
     /// [`BackendError::Server`] leaves the connection usable; others do not.
@@ -452,7 +450,7 @@ impl BackendConnection {
             if !full || self.statements.len() == 0 {
                 return Err(error);
             }
-            // Other proxies have theirs there too.
+            // Other proxies count against the server's limit too.
             for _ in 0..self.statements.len().div_ceil(2) {
                 if let Some(closed) = self.statements.close_oldest() {
                     self.queue_close(closed);
@@ -478,14 +476,14 @@ impl BackendConnection {
         Ok(statement)
     }
 
-    /// It has no answer.
+    /// Queues COM_STMT_CLOSE, which has no response.
     fn queue_close(&mut self, statement: u32) {
         self.mark_answering();
         self.connection.set_sequence(0);
         self.connection.queue_with(|out| Command::StmtClose(statement).encode(out));
     }
 
-    /// Counts prepared statements with those of other connections to the server.
+    /// Counts this connection's prepared statements in the total for its server.
     pub(super) fn count_statements(&mut self, together: Arc<Together>) {
         self.statements.count_together(together);
     }
@@ -496,10 +494,10 @@ impl BackendConnection {
         self.flush().await
     }
 
-    /// Send what is queued. Cancel-safe as long as the answer is still awaited.
+    /// Sends the queued packets. Cancel-safe as long as the response is still read.
     ///
     /// # Errors
-    /// When the connection broke.
+    /// The connection was lost.
     pub async fn flush(&mut self) -> Result<(), BackendError> {
         let flushed = self.connection.flush().await;
         flushed.map_err(|source| self.broke(source))
@@ -510,7 +508,7 @@ impl BackendConnection {
         packet.map_err(|source| self.broke(source))
     }
 
-    /// An OK packet; an ERR packet is [`BackendError::Server`].
+    /// Reads an OK packet; an ERR packet becomes [`BackendError::Server`].
     pub(super) async fn read_ok(&mut self) -> Result<OkPacket, BackendError> {
         let payload = self.read().await?;
         match payload.first() {
@@ -522,11 +520,11 @@ impl BackendConnection {
                 let ok = OkPacket::decode(&payload, self.capabilities);
                 let ok = ok.map_err(|source| self.unreadable(source))?;
                 if ok.status.contains(Status::MORE_RESULTS) {
-                    return Err(self.unexpected("several results"));
+                    return Err(self.unexpected("multiple result sets"));
                 }
                 Ok(ok)
             }
-            _ => Err(self.unexpected("rows where none were due")),
+            _ => Err(self.unexpected("a result set instead of an OK packet")),
         }
     }
 
@@ -540,7 +538,7 @@ impl BackendConnection {
         answer
     }
 
-    /// `count` definitions and, where it is still sent, the EOF behind them.
+    /// Reads `count` column definitions and, without DEPRECATE_EOF, the EOF packet after them.
     pub(super) async fn read_definitions(
         &mut self,
         count: usize,
@@ -550,7 +548,7 @@ impl BackendConnection {
         }
         let mut definitions = Vec::with_capacity(count);
         for _ in 0..count {
-            // A copy, as definitions are kept for long and would keep the network's buffer.
+            // Copy: definitions are long-lived and would otherwise pin the network buffer.
             let payload = Bytes::copy_from_slice(&self.read().await?);
             let definition = ColumnDefinition::decode(&payload);
             definitions.push(definition.map_err(|source| self.unreadable(source))?);
@@ -577,19 +575,19 @@ impl BackendConnection {
         }
     }
 
-    /// The connection broke while the session used [`Self::wire`] itself.
+    /// Poisons the connection after an I/O error on [`Self::wire`], and returns the error.
     pub fn broke(&mut self, source: ConnectionError) -> BackendError {
         self.poison();
         BackendError::Broken { name: self.name.clone(), source }
     }
 
-    /// The server's answer cannot be read: the connection is of no use any more.
+    /// Poisons the connection after a malformed response, and returns the error.
     pub fn unreadable(&mut self, source: DecodeError) -> BackendError {
         self.poison();
         BackendError::Answer { name: self.name.clone(), source }
     }
 
-    /// The server's answer is none that was asked for: the connection is of no use any more.
+    /// Poisons the connection after an unexpected response, and returns the error.
     pub fn unexpected(&mut self, what: &'static str) -> BackendError {
         self.poison();
         BackendError::Unexpected { name: self.name.clone(), what }

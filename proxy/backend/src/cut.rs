@@ -1,5 +1,5 @@
-//! Connections that can be broken off from outside: when a server is no primary any more, nobody is
-//! to wait for its answer, or to take one for true.
+//! Aborts connections from outside. Once a server is no longer the primary, no session may wait for
+//! its response or trust one.
 
 use parking_lot::Mutex;
 use shardline_wire::{socket::Kind, stream::Stream};
@@ -11,14 +11,14 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// A second handle on a connection's socket.
+/// A duplicate handle to a connection's socket.
 #[derive(Debug)]
 enum Handle {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
-/// The connections of one shard that are open.
+/// The open connections of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Cuts {
     open: Mutex<Open>,
@@ -30,7 +30,7 @@ struct Open {
     handles: HashMap<u64, Handle>,
 }
 
-/// Belongs to a connection for as long as it is open.
+/// Keeps a connection registered for as long as it is open.
 #[derive(Debug)]
 pub(crate) struct Cuttable {
     cuts: Weak<Cuts>,
@@ -38,7 +38,7 @@ pub(crate) struct Cuttable {
 }
 
 impl Cuts {
-    /// From now on the connection over this stream can be cut.
+    /// Registers the connection on `stream`, so that it can be aborted.
     pub(crate) fn register(self: &Arc<Self>, stream: &Stream) -> io::Result<Cuttable> {
         let handle = match stream.socket().kind() {
             Kind::Tcp(stream) => Handle::Tcp(stream.as_fd().try_clone_to_owned()?.into()),
@@ -51,11 +51,11 @@ impl Cuts {
         Ok(Cuttable { cuts: Arc::downgrade(self), number })
     }
 
-    /// Ends all connections: whoever waits for an answer finds that there will be none.
+    /// Shuts down all connections, failing their pending reads. Returns their number.
     pub(crate) fn cut_all(&self) -> usize {
         let open = self.open.lock();
         for handle in open.handles.values() {
-            // One that is closed already is as good.
+            // An error means that the socket is already closed.
             let _ = match handle {
                 Handle::Tcp(stream) => stream.shutdown(Shutdown::Both),
                 Handle::Unix(stream) => stream.shutdown(Shutdown::Both),

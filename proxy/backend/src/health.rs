@@ -1,24 +1,22 @@
-//! Probes of one shard: a ping now and then while it answers, attempts with growing waits
-//! while it does not.
+//! Health probes for one shard: periodic pings while it is up, and connection attempts with backoff
+//! while it is down.
 
 use crate::{BackendError, connection::BackendConnection, pool::ShardPool};
 use shardline_base::{BackoffConfig, Shutdown, chain};
 use std::{sync::Arc, time::Duration};
 
-/// Waits between attempts while the shard is down: a shard that is back is seen within
-/// half a second.
+/// Backoff while the shard is down; its recovery is detected within 500 ms.
 const BACKOFF: BackoffConfig = BackoffConfig { first_ms: 50, longest_ms: 400 };
-/// Probes without an answer in time until the shard counts as down. An attempt that is
-/// refused counts at once.
+/// Probe timeouts after which the shard counts as down. A refused probe counts at once.
 const TIMEOUTS_MAX: u32 = 2;
-/// At least this long between two probes, however often somebody suspects something.
+/// Minimum interval between probes, however often one is requested.
 const PROBE_SPACING: Duration = Duration::from_millis(20);
-/// MySQL's "Too many connections": the server is there.
+/// ER_CON_COUNT_ERROR ("Too many connections"): the server is up.
 const TOO_MANY_CONNECTIONS: u16 = 1040;
-/// MySQL's "User has exceeded the limit of connections".
+/// ER_TOO_MANY_USER_CONNECTIONS.
 const USER_LIMIT_REACHED: u16 = 1203;
 
-/// What a probe found.
+/// The result of a probe.
 #[derive(Debug)]
 enum Finding {
     Up,
@@ -26,7 +24,7 @@ enum Finding {
     Down(String),
 }
 
-/// Watch a shard until shutdown.
+/// Probes a shard until shutdown.
 pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
     let mut control: Option<BackendConnection> = None;
     let mut backoff = BACKOFF.build();
@@ -52,7 +50,7 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
             }
             Finding::NoAnswer => {
                 let waited = pool.config().probe_timeout;
-                pool.set_down(format!("no answer within {waited:?}").into());
+                pool.set_down(format!("no response within {waited:?}").into());
                 Some(backoff.next_delay())
             }
             Finding::Down(reason) => {
@@ -70,14 +68,14 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
     }
 }
 
-/// Wait for the next probe of a shard that answers.
+/// Waits until the next probe of a healthy shard is due.
 async fn next_turn(pool: &ShardPool) {
     tokio::time::sleep(PROBE_SPACING).await;
-    // Whether the wait ended by time or by suspicion makes no difference.
+    // A timeout and a probe request are handled alike.
     let _ = tokio::time::timeout(pool.config().probe_interval, pool.suspicion.notified()).await;
 }
 
-/// Ping over the control connection; where that fails, over a new one.
+/// Pings over the control connection, or over a new one if that fails.
 async fn probe(pool: &ShardPool, control: &mut Option<BackendConnection>) -> Finding {
     let attempt = async {
         if let Some(mut connection) = control.take()

@@ -1,32 +1,32 @@
-//! A connection that a session keeps between its statements for what only that connection has: temporary
-//! tables. It is lent and given back like any other, but comes back here and not to its pool.
+//! Pins a connection to a session between statements, because it holds the session's temporary
+//! tables. It is used like any other connection, but returns here instead of to its pool.
 
 use crate::pool::PooledConnection;
 use parking_lot::Mutex;
 use std::sync::Arc;
 
-/// Where the connection is kept. Clones are the same place.
+/// Holds a session's pinned connection. Clones share the same connection.
 #[derive(Clone, Debug, Default)]
 pub struct Keeper(Arc<Mutex<Kept>>);
 
 #[derive(Debug, Default)]
 enum Kept {
-    /// A statement or a transaction has it, or there is none.
+    /// A statement or transaction is using the connection, or there is none.
     #[default]
     Lent,
     Here(Box<PooledConnection>),
-    /// It broke, and what it had is gone.
+    /// The connection was lost, and its temporary tables with it.
     Lost,
 }
 
 impl Keeper {
-    /// From now on the connection comes back here.
+    /// Pins `connection`, so that it returns here when released.
     pub fn keep(&self, connection: &mut PooledConnection) {
         connection.set_scratch(true);
         connection.keeper = Some(self.clone());
     }
 
-    /// The connection, unless it is lent or lost.
+    /// Takes the connection; `None` if it is in use or lost.
     pub fn take(&self) -> Option<PooledConnection> {
         let mut kept = self.0.lock();
         match std::mem::take(&mut *kept) {
@@ -46,17 +46,17 @@ impl Keeper {
         }
     }
 
-    /// Whether the session has lost what the connection had.
+    /// Whether the connection and its temporary tables were lost.
     pub fn is_lost(&self) -> bool {
         matches!(*self.0.lock(), Kept::Lost)
     }
 
-    /// Whether a statement or a transaction has the connection.
+    /// Whether a statement or transaction is using the connection.
     pub fn is_lent(&self) -> bool {
         matches!(*self.0.lock(), Kept::Lent)
     }
 
-    /// Gives up what the connection has.
+    /// Drops the connection, and its temporary tables with it.
     pub fn lose(&self) {
         let kept = std::mem::replace(&mut *self.0.lock(), Kept::Lost);
         drop(kept);

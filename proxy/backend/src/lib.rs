@@ -1,7 +1,6 @@
-//! Connections to the shards' servers: pools with limits and waiting, health, prepared
-//! statements, and the session state that is put back before a statement. What is
-//! decided is in the pure parts (`pool_state`, `statements`, `crate::state`); the rest
-//! moves bytes.
+//! Connections to the shards' servers: bounded pools with wait queues, health probes, prepared
+//! statements, and restoring session state before a statement. Pool accounting, the statement cache
+//! and session state are pure and make the decisions; the rest does I/O.
 
 mod class;
 pub mod config;
@@ -41,45 +40,46 @@ use shardline_wire::{ConnectionError, ErrPacket, cursor::DecodeError};
 use state::NotRestorable;
 use std::{sync::Arc, time::Duration};
 
-/// Why a backend connection could not be had or used.
+/// Why a backend connection could not be obtained or used.
 #[derive(Debug, thiserror::Error)]
 pub enum BackendError {
     /// The catalog has no such shard.
     #[error("shard {shard} is not in the catalog")]
     UnknownShard {
-        /// The shard.
+        /// The unknown shard id.
         shard: ShardId,
     },
-    /// The shard's server does not answer; it is tried again in the background.
+    /// The shard's server does not respond; it is probed in the background.
     #[error("shard '{name}' at {address} is down: {reason}")]
     Down {
         /// The shard's name.
         name: Arc<str>,
-        /// Where it is.
+        /// The server's address.
         address: Arc<str>,
-        /// What the last probe said.
+        /// The error of the last probe.
         reason: Arc<str>,
     },
-    /// All connections are in use and as many wait as may.
+    /// All connections are in use and the wait queue is full.
     #[error(
-        "all {limit} connections to shard '{name}' are in use and {waiters} statements wait already"
+        "all {limit} connections to shard '{name}' are in use and {waiters} statements are \
+         already waiting"
     )]
     QueueFull {
         /// The shard's name.
         name: Arc<str>,
-        /// Connections at most.
+        /// The pool's connection limit.
         limit: usize,
-        /// Waiters at most.
+        /// The limit of the wait queue.
         waiters: usize,
     },
-    /// All connections stayed in use.
+    /// No connection became free in time.
     #[error("all {limit} connections to shard '{name}' were in use for {waited:?}")]
     CheckoutTimeout {
         /// The shard's name.
         name: Arc<str>,
-        /// Connections at most.
+        /// The pool's connection limit.
         limit: usize,
-        /// How long it waited.
+        /// How long the request waited.
         waited: Duration,
     },
     /// A connection could not be opened.
@@ -87,70 +87,70 @@ pub enum BackendError {
     Connect {
         /// The shard's name.
         name: Arc<str>,
-        /// Where it is.
+        /// The server's address.
         address: Arc<str>,
-        /// Why, with its causes.
+        /// The error and its causes.
         reason: String,
-        /// What the server said, if it was the server.
+        /// The server's error, if it sent one.
         server: Option<ErrPacket>,
-        /// The server was reached and did not take the login.
+        /// The server was reached, but the login failed.
         at_login: bool,
     },
-    /// An open connection broke.
-    #[error("the connection to shard '{name}' broke")]
+    /// An open connection was lost.
+    #[error("lost connection to shard '{name}'")]
     Broken {
         /// The shard's name.
         name: Arc<str>,
-        /// How.
+        /// The connection error.
         #[source]
         source: ConnectionError,
     },
-    /// The server's answer could not be read.
-    #[error("shard '{name}' sent an answer that cannot be read")]
+    /// The server's response could not be decoded.
+    #[error("malformed response from shard '{name}'")]
     Answer {
         /// The shard's name.
         name: Arc<str>,
-        /// Where.
+        /// The decoding error.
         #[source]
         source: DecodeError,
     },
-    /// The server's answer has another shape than the command calls for, or is too large.
-    #[error("shard '{name}' sent an answer that was not expected: {what}")]
+    /// The server's response does not fit the command, or is too large.
+    #[error("unexpected response from shard '{name}': {what}")]
     Unexpected {
         /// The shard's name.
         name: Arc<str>,
-        /// What came.
+        /// A description of the response.
         what: &'static str,
     },
-    /// The server answered with an error. The connection can be used further.
-    #[error("shard '{name}' answered error {}: {}", error.code, error.message_text())]
+    /// The server returned an error. The connection remains usable.
+    #[error("shard '{name}' returned error {}: {}", error.code, error.message_text())]
     Server {
         /// The shard's name.
         name: Arc<str>,
-        /// Its error.
+        /// The server's error.
         error: ErrPacket,
     },
-    /// The session's state could not be put on the connection, which is closed.
-    #[error("shard '{name}' did not take the session's settings: error {}: {}", error.code, error.message_text())]
+    /// The session's state could not be applied; the connection is closed.
+    #[error("shard '{name}' rejected the session's settings: error {}: {}", error.code, error.message_text())]
     Restore {
         /// The shard's name.
         name: Arc<str>,
-        /// Its error.
+        /// The server's error.
         error: ErrPacket,
     },
-    /// The connection cannot be given the session's state; another one can.
-    #[error("a connection to shard '{name}' cannot be given the session's state")]
+    /// The session's state cannot be applied to this connection; use another one.
+    #[error("cannot apply the session's state to a connection to shard '{name}'")]
     NotRestorable {
         /// The shard's name.
         name: Arc<str>,
-        /// Why.
+        /// What prevents it.
         #[source]
         source: NotRestorable,
     },
 }
 
 impl BackendError {
-    /// What the server itself said, if it is that.
+    /// The server's own error, if there is one.
     pub fn server_error(&self) -> Option<&ErrPacket> {
         match self {
             BackendError::Server { error, .. } | BackendError::Restore { error, .. } => Some(error),

@@ -1,5 +1,4 @@
-//! Opening connections of a pool: with the login that sessions have now, to the server that is the
-//! shard's primary now.
+//! Opens a pool's connections, with the current session login and to the current primary.
 
 use crate::{
     BackendError, ConnClass, config::BackendAccount, connect::connect,
@@ -10,7 +9,7 @@ use shardline_base::chain;
 use std::sync::Weak;
 
 impl ShardPool {
-    /// A connection outside the limit, for probes and KILL.
+    /// Opens a connection outside the pool limit, for probes and KILL.
     pub(crate) async fn connect_control(&self) -> Result<BackendConnection, BackendError> {
         self.connect(ConnClass::default(), &self.config().account).await
     }
@@ -46,9 +45,11 @@ impl ShardPool {
             .register(connection.wire().stream())
             .map_err(|error| self.no_login(error.to_string()))?;
         connection.set_cuttable(cuttable);
-        // From here on it can be cut; whoever left the server before did not see it.
+        // The connection can be aborted from here on, but an earlier primary change missed it.
         if self.core().lock().term != term {
-            return Err(self.no_login("its primary was replaced meanwhile".to_owned()));
+            return Err(
+                self.no_login("the primary was replaced during the connection attempt".to_owned())
+            );
         }
         if !replicated {
             return Ok(connection);
@@ -59,8 +60,8 @@ impl ShardPool {
         }
     }
 
-    /// A connection for sessions, with the login that they have now. A login that the server does
-    /// not know, or that is over by then, is asked for again.
+    /// Opens a session connection with the current login. If the server does not know the login, or
+    /// it has expired in the meantime, retries with a new one.
     pub(super) async fn connect_session(
         &self,
         class: ConnClass,
@@ -69,7 +70,7 @@ impl ShardPool {
         let Some(logins) = logins else {
             return self.connect(class, &self.config().account).await;
         };
-        let mut last = "its login changed all the time".to_owned();
+        let mut last = "the proxy's backend account changed during every login attempt".to_owned();
         for _ in 0..LOGINS_MAX {
             let login = logins.login(self.home()).await.map_err(|reason| self.no_login(reason))?;
             match self.connect(class, &login.account).await {
@@ -94,12 +95,12 @@ impl ShardPool {
     }
 }
 
-/// Logins that one connection is tried with.
+/// Maximum login attempts for one connection.
 const LOGINS_MAX: usize = 3;
 
-/// The configured account is what it is; one of our making may be missing on a server that was
-/// put in another's place, or for the host that we come from. A server tells an account that is
-/// not there in several ways, so that nobody can look for names.
+/// Whether the server may lack an incarnation's account: the server was replaced, or the proxy
+/// connects from another host. Never true for the configured account. Servers report a missing
+/// account in several ways, to prevent user enumeration.
 fn is_unknown_login(login: &Login, error: &BackendError) -> bool {
     let refused = match error {
         BackendError::Connect { at_login, server: Some(server), .. } => {
@@ -120,6 +121,6 @@ fn is_unknown_login(login: &Login, error: &BackendError) -> bool {
     refused && login.incarnation.is_some()
 }
 
-/// "Access denied", and "Plugin is not loaded": MySQL gives a name that it does not know any of the ways to log in, also those
-/// that are turned off.
+/// "Access denied" and "Plugin is not loaded": MySQL assigns an unknown user name an arbitrary
+/// authentication plugin, possibly a disabled one.
 const NOT_KNOWN: [u16; 2] = [1045, 1524];

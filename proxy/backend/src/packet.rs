@@ -1,73 +1,71 @@
-//! Several statements in one round trip, which the server runs until the first that fails.
+//! Multi-statement packets: one round trip, in which the server stops at the first error.
 //!
-//! Connections are opened without MULTI_STATEMENTS, so that no text of a client can smuggle in
-//! a second statement. A packet of the proxy's own turns it on, in the same write. It stays on
-//! for texts that have no `;` inside; where one with it has come by, it is off again behind
-//! each packet.
+//! Connections are opened without MULTI_STATEMENTS, so that client SQL cannot smuggle in a second
+//! statement. The proxy's own packet enables the option in the same write. It stays enabled while
+//! client SQL has no inner `;`; after the first that has, it is disabled after each packet.
 
 use crate::{BackendError, TextLimits, TextResult, connection::BackendConnection, result::Bounds};
 use shardline_txn::sql::{LockReads, OPEN_HANDLE, Packet, Part};
 use shardline_wire::{ErrPacket, Status, command::Command, response::ERR};
 
-/// COM_SET_OPTION: several statements in one query are allowed, and are not.
+/// COM_SET_OPTION values that enable and disable multi-statements.
 const MULTI_ON: u16 = 0;
 const MULTI_OFF: u16 = 1;
-/// There is no such handle.
+/// ER_UNKNOWN_TABLE: the HANDLER is not open.
 const UNKNOWN_TABLE: u16 = 1109;
 
-/// What a server was told for the sake of packets.
+/// Server-side connection state that packets have set up.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Told {
-    /// [`OPEN_HANDLE`].
+    /// [`OPEN_HANDLE`] has run.
     handle: bool,
-    /// That several statements in one query are allowed.
+    /// Multi-statements are enabled.
     several: bool,
-    /// To be told that they are not, behind each packet.
+    /// Multi-statements must be disabled after each packet.
     briefly: bool,
 }
 
-/// What a server answered to a packet.
+/// A server's response to a multi-statement packet.
 #[derive(Debug, Default)]
 pub struct PacketAnswer {
     /// The results of the parts that ran, in order.
     pub results: Vec<PartResult>,
-    /// What the part behind them is, and its error; None when all ran.
+    /// The part that failed, and its error; `None` if all succeeded.
     pub failed: Option<(Part, ErrPacket)>,
 }
 
-/// What one part came to.
+/// The result of one statement of a packet.
 #[derive(Debug, Default)]
 pub struct PartResult {
-    /// Its rows, when it has any.
+    /// The result set; empty if there is none.
     pub rows: TextResult,
-    /// How many rows it changed.
+    /// The number of affected rows.
     pub affected: u64,
 }
 
 impl PacketAnswer {
-    /// The last part's rows.
+    /// Takes the rows of the last part that ran.
     pub fn last_rows(&mut self) -> TextResult {
         self.results.pop().map(|last| last.rows).unwrap_or_default()
     }
 }
 
 impl BackendConnection {
-    /// How it looks for lock rows.
+    /// How this connection reads lock rows.
     pub fn lock_reads(&self) -> LockReads {
         LockReads::on(self.server_version())
     }
 
-    /// Whether a client's text can be sent as things are: the server would find no second
-    /// statement in it.
+    /// Whether client SQL can be sent right away, with no risk of running a second statement.
     pub fn can_take(&self, sql: &[u8]) -> bool {
         !self.told.several || !may_hold_several(sql)
     }
 
-    /// To be called before a client's text is queued, and before packets that go with it: the
-    /// server refuses a second statement in it.
+    /// Ensures that the server rejects a second statement in `sql`. Call it before queueing client
+    /// SQL, and before the packets that are pipelined with it.
     ///
     /// # Errors
-    /// When the connection broke.
+    /// The connection was lost.
     pub async fn expect(&mut self, sql: &[u8]) -> Result<(), BackendError> {
         if !may_hold_several(sql) {
             return Ok(());
@@ -76,7 +74,7 @@ impl BackendConnection {
         self.allow_one().await
     }
 
-    /// Several statements in one query are refused from now on.
+    /// Disables multi-statements.
     pub(super) async fn allow_one(&mut self) -> Result<(), BackendError> {
         if self.told.several {
             self.send(Command::SetOption(MULTI_OFF)).await?;
@@ -87,7 +85,7 @@ impl BackendConnection {
         Ok(())
     }
 
-    /// Queues a packet; to be followed by a flush and [`Self::read_packet_answer`].
+    /// Queues a packet. Flush, then call [`Self::read_packet_answer`].
     pub fn queue_statements(&mut self, packet: &Packet) {
         if packet.uses_handle() && !self.told.handle {
             let open = Command::Query(OPEN_HANDLE.as_bytes());
@@ -104,28 +102,28 @@ impl BackendConnection {
         }
     }
 
-    /// Opens what a packet needs, so that nothing stands between it and the statement before it: that would clear the
-    /// statement's warnings. Not cancel-safe.
+    /// Opens the HANDLER that a packet needs in advance: opening it between the packet and the
+    /// preceding statement would clear that statement's warnings. Not cancel-safe.
     ///
     /// # Errors
-    /// When the connection broke.
+    /// The connection was lost.
     pub async fn open_for(&mut self, packet: &Packet) -> Result<(), BackendError> {
         if !packet.uses_handle() || self.told.handle {
             return Ok(());
         }
         match self.query_ok(OPEN_HANDLE.as_bytes()).await {
             Ok(_) => self.told.handle = true,
-            // The packet itself will say so.
+            // The packet itself will report the error.
             Err(BackendError::Server { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Reads the answer to a queued packet, to its end. Not cancel-safe.
+    /// Reads the complete response to a queued packet. Not cancel-safe.
     ///
     /// # Errors
-    /// When the connection broke: what was done is unknown.
+    /// The connection was lost; which statements ran is unknown.
     pub async fn read_packet_answer(
         &mut self,
         packet: &Packet,
@@ -154,7 +152,9 @@ impl BackendConnection {
                 Ok((rows, ok)) => {
                     let last = at + 1 == packet.parts().len();
                     if ok.status.contains(Status::MORE_RESULTS) == last {
-                        return Err(self.unexpected("more or fewer results than statements"));
+                        return Err(self.unexpected(
+                            "the number of results differs from the number of statements",
+                        ));
                     }
                     answer.results.push(PartResult { rows, affected: ok.affected_rows });
                     status = last.then_some(ok.status);
@@ -170,7 +170,7 @@ impl BackendConnection {
             }
         }
         if several && self.told.briefly {
-            // The answer goes on until the option is off again.
+            // The response is not complete until the option is disabled again.
             self.response_resumes();
             self.read_option().await?;
             self.told.several = false;
@@ -196,19 +196,19 @@ impl BackendConnection {
         self.read_packet_answer(packet, limits).await
     }
 
-    /// The answer to COM_SET_OPTION: EOF, or OK in its place. Both say nothing new.
+    /// Reads the response to COM_SET_OPTION: an EOF or OK packet with no useful content.
     async fn read_option(&mut self) -> Result<(), BackendError> {
         self.wire().set_sequence(1);
         let payload = self.read().await?;
         if payload.first() == Some(&ERR) {
-            return Err(self.unexpected("an error for the option of several statements"));
+            return Err(self.unexpected("an error for COM_SET_OPTION"));
         }
         Ok(())
     }
 }
 
-/// Whether a server that takes several statements in one query might find more than one. What
-/// ends the text it takes off before it reads it.
+/// Whether a server with multi-statements enabled might find more than one statement in `sql`. The
+/// server strips trailing semicolons and whitespace before parsing.
 fn may_hold_several(sql: &[u8]) -> bool {
     let ends = |byte: &u8| *byte == b';' || byte.is_ascii_whitespace();
     let end = sql.iter().rposition(|byte| !ends(byte)).unwrap_or(0);

@@ -1,6 +1,5 @@
-//! Statements that come while a shard has no primary that answers: they wait until it has one
-//! again, so many of them and so long at most. Shards without replicas are not waited for: nobody
-//! takes their server's place.
+//! Queues statements while a shard has no reachable primary, with limits on their number and their
+//! wait time. Statements on a shard without replicas fail at once, because no failover can happen.
 
 use crate::{
     BackendError, PooledConnection, Wanted,
@@ -15,13 +14,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// At least this often it is tried again, whatever was heard.
+/// Maximum interval between retries, even without a notification.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// How often probes look whether a handover is over.
+/// How often probes check whether a handover has ended.
 const HELD_PAUSE: Duration = Duration::from_millis(20);
 
 impl ShardPool {
-    /// A connection: an idle one, a new one, or the next that becomes free. Cancel-safe.
+    /// Returns an idle connection, a new one, or the next to be released. Cancel-safe.
     pub(crate) async fn checkout(
         self: &Arc<Self>,
         wanted: Wanted,
@@ -36,7 +35,7 @@ impl ShardPool {
         Box::pin(self.wait_out(wanted, failure)).await
     }
 
-    /// Tries again until it succeeds or has taken too long.
+    /// Retries the checkout until it succeeds or times out.
     async fn wait_out(
         self: &Arc<Self>,
         wanted: Wanted,
@@ -52,7 +51,7 @@ impl ShardPool {
             if Instant::now() >= deadline {
                 return Err(failure);
             }
-            // Whether it was told or the time is over makes no difference.
+            // A notification and a timeout are handled alike.
             let _ = tokio::time::timeout(AGAIN_AFTER, self.opened.notified()).await;
             if self.is_held() {
                 continue;
@@ -65,7 +64,7 @@ impl ShardPool {
         }
     }
 
-    /// Whether a failure is one that another primary, or this one, ends.
+    /// Whether a failure is transient: a failover or the primary's recovery would end it.
     fn passes(&self, failure: &BackendError) -> bool {
         match failure {
             BackendError::Down { .. } | BackendError::Connect { .. } => self.has_replicas(),
@@ -81,9 +80,8 @@ impl ShardPool {
         }
     }
 
-    /// Follows the catalog: which server is the primary, and whether it is being replaced. A server
-    /// that is no primary any more, or is dead, is not listened to: what waits for its answer is
-    /// told at once that it is lost.
+    /// Applies the catalog's primary address and handover state. Connections to a former or dead
+    /// primary are aborted, so that statements waiting for its response fail at once.
     pub(crate) fn follow(&self, shard: &Shard, handover: Option<Handover>) {
         let is_dead = |one: &Handover| one.kind == HandoverKind::Failover;
         let (retired, waiters, cut, opened) = {
@@ -113,7 +111,7 @@ impl ShardPool {
         drop(retired);
         if cut {
             let connections = self.cuts.cut_all();
-            tracing::info!(shard = %self.name(), connections, "left a server");
+            tracing::info!(shard = %self.name(), connections, "closed all connections to a former or failed primary");
             self.suspicion.notify_one();
         }
         ShardPool::tell(waiters, "its primary is being replaced".into());
@@ -122,7 +120,7 @@ impl ShardPool {
         }
     }
 
-    /// Whether a server that may be replaced takes writes still; another one is not asked.
+    /// Whether the server is still writable. Always true for a shard without replicas.
     pub(crate) async fn still_leads(
         &self,
         connection: &mut crate::BackendConnection,
@@ -146,7 +144,7 @@ impl ShardPool {
     }
 }
 
-/// Asks a server whether it is one that takes writes; why not, if not.
+/// Checks `read_only` on a server. Returns an error text unless the server is writable.
 pub(crate) async fn read_only(
     connection: &mut crate::BackendConnection,
 ) -> Result<Option<String>, BackendError> {
@@ -154,10 +152,10 @@ pub(crate) async fn read_only(
     let answer = connection.query_rows(b"SELECT @@global.read_only", limits).await?;
     let first = answer.rows.first().and_then(|row| row.first()?.as_deref());
     let writable = first.is_some_and(|value| !shardline_wire::variable::is_on(value));
-    Ok((!writable).then(|| "it is read-only: it is no primary now".to_owned()))
+    Ok((!writable).then(|| "the server is read-only, so it is not the current primary".to_owned()))
 }
 
-/// One who waits.
+/// Counts a statement among those that wait for a primary, until dropped.
 struct Place<'a>(&'a ShardPool);
 
 impl<'a> Place<'a> {

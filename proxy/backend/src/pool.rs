@@ -1,5 +1,5 @@
-//! One shard's pool: the driver of [`PoolState`]. It connects, hands out, takes back,
-//! and wakes who waits; what to do is decided there.
+//! The connection pool of one shard. [`PoolState`] makes the decisions; this driver opens, lends
+//! and reclaims connections, and wakes waiters.
 
 use crate::{
     BackendError, Rank, Wanted,
@@ -26,21 +26,21 @@ use std::{
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// A query that nobody waits for any more, and that is to be killed.
+/// An abandoned query that must be killed.
 #[derive(Debug)]
 pub(crate) struct Orphan {
     pub(crate) pool: Arc<ShardPool>,
     pub thread_id: u32,
 }
 
-/// What a waiter gets.
+/// What a waiter receives.
 #[derive(Debug)]
 pub(super) enum Message {
     Grant(Grant<Box<BackendConnection>>),
     Down(Arc<str>),
 }
 
-/// Whether the shard answers.
+/// Whether the shard responds.
 #[derive(Clone, Debug)]
 pub(super) enum Health {
     Up,
@@ -53,16 +53,16 @@ pub(super) struct Core {
     waiting: HashMap<Ticket, oneshot::Sender<Message>>,
     pub(super) health: Health,
     pub(super) address: ServerAddress,
-    /// Other servers may take its place.
+    /// The shard has replicas, so its primary can be replaced.
     pub(super) replicated: bool,
-    /// Its place is being taken: nothing is sent there.
+    /// Set while the primary is being replaced; nothing is sent to it meanwhile.
     pub(super) handover: Option<Handover>,
-    /// Grows when a server is left.
+    /// Incremented whenever the pool abandons a primary.
     pub(super) term: u64,
 }
 
 impl Core {
-    /// Why nothing can be sent, if so.
+    /// Why the shard is unavailable, if it is.
     pub(super) fn barred(&self) -> Option<Arc<str>> {
         match (&self.handover, &self.health) {
             (Some(_), _) => Some("its primary is being replaced".into()),
@@ -77,10 +77,10 @@ impl Core {
     }
 }
 
-/// Who is told when it has waited in vain.
+/// The channel that wakes a waiter.
 pub(super) type Waiter = oneshot::Sender<Message>;
 
-/// The pool of one shard.
+/// The connection pool of one shard.
 #[derive(Debug)]
 pub(crate) struct ShardPool {
     shard: ShardId,
@@ -88,15 +88,15 @@ pub(crate) struct ShardPool {
     name: Arc<str>,
     config: Arc<PoolConfig>,
     core: Mutex<Core>,
-    /// Something looks wrong: probe at once.
+    /// Requests an immediate health probe.
     pub(crate) suspicion: Notify,
-    /// There is a primary again.
+    /// Signals that a primary is available again.
     pub(super) opened: Notify,
-    /// Statements that wait for one.
+    /// The number of statements that wait for a primary.
     pub(super) patient: AtomicUsize,
-    /// Its connections, where other servers may take its place.
+    /// The open connections, to be aborted when the primary is replaced.
     pub(super) cuts: Arc<Cuts>,
-    /// What its connections have prepared.
+    /// The total of prepared statements on the pool's connections.
     pub(super) statements: Arc<Together>,
     orphans: mpsc::Sender<Orphan>,
     pub(super) logins: LoginsPlace,
@@ -104,7 +104,8 @@ pub(crate) struct ShardPool {
 }
 
 impl ShardPool {
-    /// The pool of a shard's primary. `home` is the shard itself, or that whose replica this is.
+    /// Creates the pool for `shard`'s primary. For a replica's pool, `home` is the replica's shard;
+    /// otherwise it is the shard itself.
     pub(crate) fn new(
         shard: &Shard,
         home: ShardId,
@@ -143,12 +144,12 @@ impl ShardPool {
         self.shard
     }
 
-    /// The shard whose rows are there.
+    /// The shard whose data the server holds.
     pub(crate) fn home(&self) -> ShardId {
         self.home
     }
 
-    /// Whether it answers, as far as is known.
+    /// Whether the server is believed to be available.
     pub(crate) fn answers(&self) -> bool {
         self.core.lock().barred().is_none()
     }
@@ -182,7 +183,7 @@ impl ShardPool {
         }
     }
 
-    /// An idle connection of this thread, without waiting and without allocating.
+    /// Returns an idle connection of this thread, without waiting or allocating.
     pub(crate) fn try_checkout(self: &Arc<Self>, wanted: Wanted) -> Option<PooledConnection> {
         let idle = {
             let mut core = self.core.lock();
@@ -194,7 +195,7 @@ impl ShardPool {
         self.use_idle(idle).ok()
     }
 
-    /// One attempt to have a connection. Cancel-safe.
+    /// Makes one attempt to check out a connection. Cancel-safe.
     pub(super) async fn attempt(
         self: &Arc<Self>,
         wanted: Wanted,
@@ -206,7 +207,7 @@ impl ShardPool {
         }
     }
 
-    /// All of a checkout that needs no waiting.
+    /// Runs the non-blocking part of a checkout.
     fn begin_checkout(self: &Arc<Self>, wanted: Wanted) -> Result<Begun, BackendError> {
         let mut core = self.core.lock();
         if let Some(reason) = core.barred() {
@@ -267,7 +268,7 @@ impl ShardPool {
                 let core = self.core.lock();
                 Err(self.down(reason, &core.address))
             }
-            // The sender is only dropped after it was taken out to send.
+            // A sender is only removed in order to send on it, so this is a timeout.
             Ok(Err(_)) | Err(_) => Err(BackendError::CheckoutTimeout {
                 name: self.name.clone(),
                 limit: self.config.limits.connections_max,
@@ -276,8 +277,8 @@ impl ShardPool {
         }
     }
 
-    /// A connection from the pool, whose place is counted: one that the server has closed
-    /// meanwhile is dropped and its place given instead.
+    /// Lends an idle connection whose pool slot is already counted. If the server has closed the
+    /// connection, drops it and returns the empty slot instead.
     fn use_idle(
         self: &Arc<Self>,
         idle: Idle<Box<BackendConnection>>,
@@ -294,23 +295,23 @@ impl ShardPool {
         Place { pool: Some(self.clone()) }
     }
 
-    /// The shard answers.
+    /// Marks the shard as up.
     pub(crate) fn set_up(&self) {
         let mut core = self.core.lock();
         if matches!(core.health, Health::Down(_)) {
             core.health = Health::Up;
-            tracing::info!(shard = %self.name, "the shard answers again");
+            tracing::info!(shard = %self.name, "shard is reachable again");
             drop(core);
             self.opened.notify_waiters();
         }
     }
 
-    /// The shard does not answer: waiters are told, idle connections closed.
+    /// Marks the shard as down, fails all waiters and closes idle connections.
     pub(crate) fn set_down(&self, reason: Arc<str>) {
         let (idle, waiters) = {
             let mut core = self.core.lock();
             if matches!(core.health, Health::Up) {
-                tracing::warn!(shard = %self.name, %reason, "the shard is down");
+                tracing::warn!(shard = %self.name, %reason, "shard is down");
             }
             core.health = Health::Down(reason.clone());
             let waiters = core.dismiss_waiters();
@@ -320,15 +321,15 @@ impl ShardPool {
         ShardPool::tell(waiters, reason);
     }
 
-    /// Tells waiters that there is nothing for them.
+    /// Notifies waiters that the shard is unavailable.
     pub(super) fn tell(waiters: Vec<Waiter>, reason: Arc<str>) {
         for waiter in waiters {
-            // A waiter that has gone away needs no answer.
+            // A cancelled waiter needs no notification.
             let _ = waiter.send(Message::Down(reason.clone()));
         }
     }
 
-    /// Close the idle connections, and the others when they come back.
+    /// Closes idle connections now, and the others when they are returned.
     pub(crate) fn retire_connections(&self) {
         let retired = self.core.lock().state.retire_all();
         for connection in retired {
@@ -336,17 +337,17 @@ impl ShardPool {
         }
     }
 
-    /// Where it is, for people and as a key.
+    /// The server's address, for display and as a key.
     pub(crate) fn address(&self) -> String {
         address_text(&self.core.lock().address)
     }
 
-    /// The shard is gone from the catalog.
+    /// Shuts the pool down after its shard was removed from the catalog.
     pub(crate) fn retire(&self) {
         self.set_down("the shard was removed from the cluster".into());
     }
 
-    /// Close what has been idle or alive for too long.
+    /// Closes connections that exceeded the idle timeout or the maximum lifetime.
     pub(crate) fn expire(&self, now: Instant) {
         let expired = self.core.lock().state.expire(now);
         for connection in expired {
@@ -362,7 +363,7 @@ impl ShardPool {
         }
     }
 
-    /// Do what the accounting says after something came back.
+    /// Carries out the accounting's decision after a connection or slot was returned.
     fn settle(self: &Arc<Self>, mut returned: Returned<Box<BackendConnection>>) {
         loop {
             if let Some(connection) = returned.close.take() {
@@ -374,7 +375,7 @@ impl ShardPool {
                 Some(sender) => sender.send(Message::Grant(grant)).err(),
                 None => Some(Message::Grant(grant)),
             };
-            // The waiter went away between the decision and the message: the next one.
+            // If the waiter was cancelled after the grant was decided, pass it to the next one.
             let Some(Message::Grant(grant)) = refused else { return };
             returned = self.take_back(grant);
         }
@@ -393,7 +394,7 @@ impl ShardPool {
     }
 }
 
-/// `socket` or `host:port`, for people.
+/// Formats an address as `host:port`, plus the socket path if there is one.
 pub(crate) fn address_text(address: &ServerAddress) -> String {
     match &address.socket {
         Some(socket) => format!("{}:{} ({socket})", address.host, address.port),
@@ -401,14 +402,14 @@ pub(crate) fn address_text(address: &ServerAddress) -> String {
     }
 }
 
-/// How a checkout begins.
+/// The immediate result of a checkout.
 enum Begun {
     Connection(PooledConnection),
     Place(Place),
     Waiting(Waiting),
 }
 
-/// One who waits; dropping it leaves the queue.
+/// A queued checkout; dropping it leaves the queue.
 struct Waiting {
     pool: Arc<ShardPool>,
     ticket: Ticket,
@@ -424,7 +425,7 @@ impl Drop for Waiting {
                 return;
             }
         }
-        // Something was given. After `close` either it is here, or its sender is told.
+        // A grant was made. After `close`, it is either received here or its send fails.
         self.receiver.close();
         if let Ok(Message::Grant(grant)) = self.receiver.try_recv() {
             let returned = self.pool.take_back(grant);
@@ -433,13 +434,13 @@ impl Drop for Waiting {
     }
 }
 
-/// A counted place without a connection; dropping it frees the place.
+/// A counted pool slot without a connection; dropping it frees the slot.
 struct Place {
     pool: Option<Arc<ShardPool>>,
 }
 
 impl Place {
-    /// Open a connection in this place. Cancel-safe: the place is freed.
+    /// Opens a connection in this slot. Cancel-safe: cancelling frees the slot.
     async fn open(self, wanted: Wanted) -> Result<PooledConnection, BackendError> {
         let Some(pool) = self.pool.clone() else {
             return Err(BackendError::UnknownShard { shard: ShardId::default() });
@@ -473,37 +474,37 @@ impl Drop for Place {
     }
 }
 
-/// A connection that belongs to a session for now. Dropping it gives it back when it is
-/// clean, and closes it otherwise; a query that is still at work is killed.
+/// A connection lent to a session. Dropping it returns it to the pool if it is clean, and closes it
+/// otherwise; a query that is still running is killed.
 #[derive(Debug)]
 pub struct PooledConnection {
     pool: Option<Arc<ShardPool>>,
-    /// None only while it is dropped.
+    /// `None` only while being dropped.
     connection: Option<Box<BackendConnection>>,
     origin: Origin,
-    /// Who gets it back instead of the pool.
+    /// If set, the connection returns to this keeper instead of the pool.
     pub(super) keeper: Option<Keeper>,
     pass: Option<Arc<Pass>>,
 }
 
 impl PooledConnection {
-    /// The pass that it was opened with, which is good until it goes back.
+    /// The overflow permit that opened the connection; valid until the connection is returned.
     pub fn pass(&self) -> Option<Weak<Pass>> {
         self.pass.as_ref().map(Arc::downgrade)
     }
 
-    /// Close the connection instead of giving it back.
+    /// Closes the connection instead of returning it.
     pub fn discard(mut self) {
         self.poison();
     }
 
-    /// It comes back to its pool again, and has nothing that another session must not meet.
+    /// Unpins the connection once it has no temporary tables, so that it returns to the pool.
     pub fn forget_keeper(&mut self) {
         self.keeper = None;
         self.set_scratch(false);
     }
 
-    /// As a drop does, at a moment that was just read from the clock.
+    /// Returns the connection as dropping does, but reuses the caller's clock reading.
     pub fn give_back(mut self, now: Instant) {
         self.returned(now);
     }
@@ -533,7 +534,7 @@ impl PooledConnection {
             if connection.is_answering() {
                 let orphan = Orphan { pool: pool.clone(), thread_id: connection.thread_id() };
                 if pool.orphans.try_send(orphan).is_err() {
-                    tracing::warn!(shard = %pool.name, "too many abandoned queries to kill them all");
+                    tracing::warn!(shard = %pool.name, "cannot kill an abandoned query: the kill queue is full");
                 }
             }
             connection.close();

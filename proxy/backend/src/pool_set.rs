@@ -1,5 +1,5 @@
-//! The pools of all shards, following the catalog. [`PoolSet::run`] is the part that works
-//! in the background: probes, expiry, and killing abandoned queries.
+//! The connection pools of all shards, kept in sync with the catalog. [`PoolSet::run`] does the
+//! background work: probes, expiry, and killing abandoned queries.
 
 use crate::{
     BackendConnection, BackendError, PooledConnection, Wanted, health,
@@ -24,17 +24,17 @@ use std::{
 };
 use tokio::sync::{Notify, mpsc};
 
-/// Abandoned queries that wait to be killed at most.
+/// Maximum number of abandoned queries waiting to be killed.
 const ORPHANS_MAX: usize = 1024;
-/// How often idle connections are looked through.
+/// How often idle connections are checked for expiry.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How the pools connect, and their limits.
+/// Connection settings and limits of the pools.
 #[derive(Clone, Debug)]
 pub struct PoolConfig {
-    /// The account on the servers.
+    /// The configured backend account.
     pub account: crate::config::BackendAccount,
-    /// TLS towards servers that are reached over TCP.
+    /// TLS settings for TCP connections; `None` disables TLS.
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// Limits of each shard's pool.
     pub limits: PoolLimits,
@@ -42,24 +42,24 @@ pub struct PoolConfig {
     pub checkout_timeout: Duration,
     /// How long a statement waits for the primary of a shard that has replicas.
     pub unreachable_wait: Duration,
-    /// How long connecting may take, with its handshake.
+    /// Timeout for connecting, including the handshake.
     pub connect_timeout: Duration,
-    /// Time between two probes of a shard that answers.
+    /// Interval between probes of a healthy shard.
     pub probe_interval: Duration,
-    /// How long a probe may take.
+    /// Timeout for one probe.
     pub probe_timeout: Duration,
-    /// Prepared statements of one connection at most.
+    /// Maximum number of prepared statements per connection.
     pub statements_max: usize,
-    /// Bytes of one packet from a server at most.
+    /// Maximum size of a packet from a server, in bytes.
     pub packet_bytes_max: usize,
-    /// Threads that use the pools: each has idle connections of its own.
+    /// The number of threads that use the pools; each has its own idle connections.
     pub workers: usize,
-    /// Where the proxy listens: that says which zone it is in.
+    /// The proxy's listen address, which determines its zone.
     pub own_address: Option<SocketAddr>,
 }
 
 impl PoolConfig {
-    /// The usual configuration.
+    /// Returns the default configuration for `account`.
     pub fn new(account: crate::config::BackendAccount) -> Self {
         PoolConfig {
             account,
@@ -83,33 +83,33 @@ impl PoolConfig {
     }
 }
 
-/// What is killed.
+/// The target of a KILL statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KillKind {
-    /// The statement that runs.
+    /// The running statement.
     Query,
-    /// The connection.
+    /// The whole connection.
     Connection,
 }
 
-/// One pool for people.
+/// A pool's state, for display.
 #[derive(Clone, Debug)]
 pub struct PoolStatus {
-    /// The shard.
+    /// The shard's id.
     pub shard: ShardId,
-    /// Its name.
+    /// The shard's name.
     pub name: Arc<str>,
-    /// Where it is.
+    /// The server's address.
     pub address: Arc<str>,
-    /// Why it is down, if it is.
+    /// Why the shard is down; `None` while it is up.
     pub down: Option<Arc<str>>,
     /// Idle connections.
     pub idle: usize,
     /// Connections in use or being opened.
     pub in_use: usize,
-    /// Statements that wait.
+    /// Statements waiting for a connection.
     pub waiting: usize,
-    /// Connections at most.
+    /// The connection limit.
     pub connections_max: usize,
 }
 
@@ -117,10 +117,10 @@ pub struct PoolStatus {
 #[derive(Debug)]
 pub struct PoolSet {
     config: Arc<PoolConfig>,
-    /// By shard number: they are given out from 1 without gaps.
+    /// Indexed by shard id; ids are assigned from 1 without gaps.
     pools: ArcSwap<Vec<Option<Arc<ShardPool>>>>,
     pub(super) readers: Readers,
-    /// Held while the pools are changed: the catalog that they follow.
+    /// The epoch of the last applied catalog. Locked while the pools are updated.
     changing: Mutex<Epoch>,
     changed: Notify,
     logins: LoginsPlace,
@@ -130,7 +130,7 @@ pub struct PoolSet {
 }
 
 impl PoolSet {
-    /// No pools yet: [`PoolSet::apply_catalog`] makes them.
+    /// Creates an empty set; [`PoolSet::apply_catalog`] creates the pools.
     pub fn new(config: PoolConfig) -> Arc<Self> {
         let (orphans, queue) = mpsc::channel(ORPHANS_MAX);
         Arc::new(PoolSet {
@@ -146,8 +146,8 @@ impl PoolSet {
         })
     }
 
-    /// Follow the catalog: new shards, other addresses, removed shards. Cheap when
-    /// nothing of that changed.
+    /// Applies a catalog's new shards, changed addresses and removed shards. Cheap if there are
+    /// none.
     pub fn apply_catalog(&self, catalog: &Catalog) {
         let mut followed = self.changing.lock();
         if catalog.epoch < *followed {
@@ -193,14 +193,14 @@ impl PoolSet {
         self.changed.notify_one();
     }
 
-    /// A new pool, for the server of a shard or for one of its replicas.
+    /// Creates a pool for a shard's primary or for one of its replicas.
     fn open(&self, server: &Shard, home: ShardId) -> Arc<ShardPool> {
         let (config, orphans) = (self.config.clone(), self.orphans.clone());
         let (logins, reserve) = (self.logins.clone(), self.reserve.clone());
         Arc::new(ShardPool::new(server, home, config, orphans, logins, reserve))
     }
 
-    /// An idle connection of the thread to a shard, at once or not at all. Allocates nothing.
+    /// Returns an idle connection of this thread to a shard, without waiting or allocating.
     pub fn try_checkout(&self, shard: ShardId, wanted: Wanted) -> Option<PooledConnection> {
         match self.pools.load().get(shard.0 as usize).and_then(Option::as_ref) {
             Some(pool) => pool.try_checkout(wanted),
@@ -208,10 +208,10 @@ impl PoolSet {
         }
     }
 
-    /// A connection to a shard. Cancel-safe.
+    /// Checks out a connection to a shard. Cancel-safe.
     ///
     /// # Errors
-    /// When the shard is down, cannot be connected to, or is too busy.
+    /// The shard is down, unreachable or too busy.
     pub async fn checkout(
         &self,
         shard: ShardId,
@@ -224,10 +224,10 @@ impl PoolSet {
         self.pool(shard)?.checkout(wanted).await
     }
 
-    /// Stop what a backend connection does, by a connection of its own outside the limit.
+    /// Kills a backend connection or its statement, over a new connection outside the limit.
     ///
     /// # Errors
-    /// When the shard cannot be reached or does not know the connection any more.
+    /// The shard is unreachable, or the connection no longer exists.
     pub async fn kill(
         &self,
         shard: ShardId,
@@ -237,17 +237,17 @@ impl PoolSet {
         self.pool(shard)?.kill(thread_id, kind).await
     }
 
-    /// A connection of the proxy's own, outside the limit.
+    /// Opens a control connection, outside the pool limit.
     pub async fn connect_control(&self, shard: ShardId) -> Result<BackendConnection, BackendError> {
         self.pool(shard)?.connect_control().await
     }
 
-    /// From now on new connections of sessions log in as this says.
+    /// Sets the login provider for new session connections.
     pub fn set_logins(&self, logins: Weak<dyn Logins>) {
         *self.logins.write() = Some(logins);
     }
 
-    /// Where the proxy listens.
+    /// The proxy's listen address.
     pub(super) fn own_address(&self) -> Option<SocketAddr> {
         self.config.own_address
     }
@@ -257,13 +257,13 @@ impl PoolSet {
         Arc::new(self.config.account.clone())
     }
 
-    /// Where a shard's server is.
+    /// The address of a shard's server.
     pub fn address(&self, shard: ShardId) -> Result<String, BackendError> {
         Ok(self.pool(shard)?.address())
     }
 
-    /// Closes the idle connections of one shard, or of all, and those that are in use when they
-    /// come back.
+    /// Closes the connections of one shard, or of all if `None`: idle ones now, the others when
+    /// they are returned.
     pub fn retire_connections(&self, shard: Option<ShardId>) {
         for pool in self.everyone() {
             if shard.is_none_or(|shard| shard == pool.home()) {
@@ -272,12 +272,12 @@ impl PoolSet {
         }
     }
 
-    /// All pools, by shard.
+    /// The status of every shard's pool, in shard order.
     pub fn status(&self) -> Vec<PoolStatus> {
         self.pools.load().iter().flatten().map(|pool| pool.status()).collect()
     }
 
-    /// The background work, until shutdown. Runs once.
+    /// Runs the background work until shutdown. Only the first call has an effect.
     pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
         let Some(mut orphans) = self.orphans_queue.lock().take() else { return };
         let tasks = Tasks::new("backend pools", &shutdown);
@@ -336,7 +336,7 @@ impl PoolSet {
         pool.or_else(|| self.readers.pool(shard)).ok_or(BackendError::UnknownShard { shard })
     }
 
-    /// The pools of all shards, and of the replicas that are read from.
+    /// The pools of all shards and of all read replicas.
     fn everyone(&self) -> Vec<Arc<ShardPool>> {
         let (pools, readers) = (self.pools.load(), self.readers.all());
         let readers = readers.values().map(|reader: &Arc<Reader>| reader.pool.clone());
@@ -353,7 +353,7 @@ async fn kill_orphan(orphan: Orphan) {
             tracing::debug!(shard = %orphan.pool.name(), %error, "cannot kill an abandoned query")
         }
         Err(_) => {
-            tracing::debug!(shard = %orphan.pool.name(), "killing an abandoned query took too long")
+            tracing::debug!(shard = %orphan.pool.name(), "timed out killing an abandoned query")
         }
     }
 }

@@ -1,9 +1,9 @@
-//! The accounting of one shard's pool: who may have a connection, who waits, what is
-//! idle. Pure and synchronous; [`crate::pool`] does what it says and decides nothing.
+//! Accounting for one shard's pool: lent slots, waiters and idle connections. Pure and synchronous;
+//! the pool carries out these decisions and makes none itself.
 //!
-//! Invariants, tested by properties: `idle + lent <= limit`, where a lent place is a
-//! connection in use or being opened, but for places that are lent by a pass; nobody waits while a place is free;
-//! waiters of one rank are served in the order in which they came; one that has gone away is skipped.
+//! Invariants, checked by property tests: `idle + lent <= limit`, except for slots lent under an
+//! overflow permit (a lent slot is a connection in use or being opened); no request waits while a
+//! slot is free; waiters of equal rank are served in arrival order; cancelled ones are skipped.
 
 use crate::class::{ConnClass, Rank, Wanted, WorkerId};
 use std::{
@@ -14,40 +14,38 @@ use std::{
 /// Limits of one shard's pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PoolLimits {
-    /// Connections at most, in use and idle.
+    /// Maximum number of connections, in use or idle.
     pub connections_max: usize,
-    /// Waiters at most.
+    /// Maximum number of waiters.
     pub waiters_max: usize,
-    /// An idle connection is closed after this.
+    /// How long a connection may stay idle before it is closed.
     pub idle_timeout: Duration,
-    /// A connection is closed at this age, once it is idle.
+    /// The age at which a connection is closed, once it is idle.
     pub lifetime_max: Duration,
 }
 
-/// One who waits; the least is served first. Numbers are never used twice in one pool.
+/// Identifies a waiter; the smallest ticket is served first. A pool never reuses a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Ticket {
     holds_nothing: bool,
     number: u64,
 }
 
-/// Where a connection comes from.
+/// When and where a connection was opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
-    /// When it was opened.
     pub(crate) opened_at: Instant,
-    /// The pool's generation then.
+    /// The pool's generation when the connection was opened.
     pub(crate) generation: u64,
-    /// Where.
+    /// The thread that opened the connection.
     pub worker: WorkerId,
 }
 
-/// What the pool keeps of an idle connection.
+/// An idle connection in the pool.
 #[derive(Debug)]
 pub(crate) struct Idle<C> {
-    /// The connection.
+    /// The pooled connection.
     pub connection: C,
-    /// Where it comes from.
     pub(crate) origin: Origin,
     idle_since: Instant,
 }
@@ -55,18 +53,18 @@ pub(crate) struct Idle<C> {
 /// The idle connections of one thread, by class.
 pub(crate) type IdleLists<C> = [Vec<Idle<C>>; ConnClass::COUNT];
 
-/// The answer to [`PoolState::checkout`].
+/// The result of [`PoolState::checkout`].
 #[derive(Debug)]
 pub(crate) enum Checkout<C> {
     /// Use this connection.
     Reuse(Idle<C>),
-    /// Open a connection; its place is counted.
+    /// Open a connection; its slot is already counted.
     Open,
-    /// Close this idle one of another class, then open a connection; its place is counted.
+    /// Close this idle connection of another class and open a new one; its slot is counted.
     Replace(Idle<C>),
-    /// Wait for a [`Grant`] with this number.
+    /// Wait for a [`Grant`] for this ticket.
     Wait(Ticket),
-    /// As many wait as may.
+    /// The wait queue is full.
     QueueFull,
 }
 
@@ -75,35 +73,35 @@ pub(crate) enum Checkout<C> {
 pub(crate) enum Grant<C> {
     /// Use this connection.
     Connection(Idle<C>),
-    /// Open a connection; its place is counted.
+    /// Open a connection; its slot is already counted.
     Open,
 }
 
-/// The answer to a returned connection or place.
+/// What to do after a connection or slot was returned.
 #[derive(Debug)]
 pub(crate) struct Returned<C> {
-    /// Who gets something, and what.
+    /// The waiter to wake, and what it receives.
     pub(crate) grant: Option<(Ticket, Grant<C>)>,
-    /// What is to be closed.
+    /// The connection to close.
     pub(crate) close: Option<C>,
 }
 
-/// The accounting; `C` is the connection.
+/// The accounting of one pool; `C` is the connection type.
 #[derive(Debug)]
 pub(crate) struct PoolState<C> {
     limits: PoolLimits,
-    /// By thread.
+    /// Indexed by thread.
     idle: Vec<IdleLists<C>>,
     idle_count: usize,
     lent: usize,
-    /// In the order of their tickets.
+    /// Sorted by ticket.
     waiters: VecDeque<(Ticket, ConnClass)>,
     next_ticket: u64,
     generation: u64,
 }
 
 impl<C> PoolState<C> {
-    /// An empty pool that is used by `workers` threads.
+    /// Creates an empty pool for `workers` threads.
     pub(crate) fn new(limits: PoolLimits, workers: usize) -> Self {
         PoolState {
             limits,
@@ -116,33 +114,31 @@ impl<C> PoolState<C> {
         }
     }
 
-    /// The limits.
     pub(crate) fn limits(&self) -> PoolLimits {
         self.limits
     }
 
-    /// Connections that nobody uses.
+    /// The number of idle connections.
     pub(crate) fn idle(&self) -> usize {
         self.idle_count
     }
 
-    /// Connections in use or being opened.
+    /// The number of connections in use or being opened.
     pub(crate) fn lent(&self) -> usize {
         self.lent
     }
 
-    /// How many wait.
+    /// The number of waiters.
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.len()
     }
 
-    /// Connections opened under another generation are closed when they come back.
+    /// The current generation. Connections of an earlier one are closed when returned.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// An idle connection of this thread, if there is one and nobody waits; its place is
-    /// counted.
+    /// Lends an idle connection of this thread, if there is one and the queue is empty.
     pub(crate) fn checkout_idle(&mut self, wanted: Wanted) -> Option<Idle<C>> {
         if !self.waiters.is_empty() {
             return None;
@@ -152,9 +148,9 @@ impl<C> PoolState<C> {
         Some(idle)
     }
 
-    /// Somebody wants a connection. The newest idle one of the thread is the first to be
-    /// used again; one of another thread only when no more may be opened. Connections past
-    /// their age are left to [`PoolState::expire`].
+    /// Handles a connection request. Prefers the thread's most recently used idle connection, and
+    /// takes another thread's only if no more may be opened. Connections past their lifetime are
+    /// left to [`PoolState::expire`].
     pub(crate) fn checkout(&mut self, wanted: Wanted) -> Checkout<C> {
         if let Some(idle) = self.checkout_idle(wanted) {
             return Checkout::Reuse(idle);
@@ -187,7 +183,7 @@ impl<C> PoolState<C> {
         Checkout::Wait(ticket)
     }
 
-    /// A usable connection comes back; `class` is its class now.
+    /// Takes back a reusable connection; `class` is its current class.
     pub(crate) fn give_back(
         &mut self,
         now: Instant,
@@ -222,7 +218,7 @@ impl<C> PoolState<C> {
         Returned { grant: None, close }
     }
 
-    /// A lent connection was closed, or opening one failed: the place is free.
+    /// Frees a slot whose connection was closed or could not be opened.
     pub(crate) fn place_freed(&mut self) -> Returned<C> {
         debug_assert!(self.lent > 0, "a place was freed that was not lent");
         let is_within = self.lent <= self.limits.connections_max;
@@ -234,8 +230,7 @@ impl<C> PoolState<C> {
         Returned { grant, close: None }
     }
 
-    /// A waiter goes away. False when it has already been given something, which it must
-    /// then give back.
+    /// Removes a waiter. Returns false if it was already granted something, which it must return.
     pub(crate) fn cancel(&mut self, ticket: Ticket) -> bool {
         match self.waiters.binary_search_by_key(&ticket, |(waiting, _)| *waiting) {
             Ok(position) => self.waiters.remove(position).is_some(),
@@ -243,13 +238,13 @@ impl<C> PoolState<C> {
         }
     }
 
-    /// All waiters, who are to be told that the shard is down.
+    /// Removes and returns all waiters, which must be notified that the shard is down.
     pub(crate) fn dismiss_waiters(&mut self) -> Vec<Ticket> {
         self.waiters.drain(..).map(|(ticket, _)| ticket).collect()
     }
 
-    /// Start a new generation: all idle connections are to be closed, the lent ones when
-    /// they come back.
+    /// Starts a new generation and returns all idle connections, to be closed. Lent connections are
+    /// closed when they are returned.
     pub(crate) fn retire_all(&mut self) -> Vec<C> {
         self.generation += 1;
         self.idle_count = 0;
@@ -257,7 +252,7 @@ impl<C> PoolState<C> {
         lists.flat_map(|list| list.drain(..)).map(|idle| idle.connection).collect()
     }
 
-    /// Idle connections that have been idle or alive for too long; they are to be closed.
+    /// Removes and returns the idle connections past their idle timeout or lifetime, to be closed.
     pub(crate) fn expire(&mut self, now: Instant) -> Vec<C> {
         let limits = self.limits;
         let is_old = |idle: &Idle<C>| {
@@ -273,7 +268,7 @@ impl<C> PoolState<C> {
         expired
     }
 
-    /// A thread's lists; of a thread that there is not, those of the first.
+    /// A thread's idle lists; those of the first thread if `worker` is out of range.
     fn lists(&mut self, worker: WorkerId) -> &mut IdleLists<C> {
         let place = usize::from(worker.0);
         let place = if place < self.idle.len() { place } else { 0 };
@@ -290,7 +285,7 @@ impl<C> PoolState<C> {
         None
     }
 
-    /// The newest of any thread.
+    /// Takes the most recently used suitable idle connection of any thread.
     fn take_foreign(&mut self, wanted: Wanted) -> Option<Idle<C>> {
         let places = wanted.class.served_by().flat_map(|class| {
             let newest =
@@ -304,7 +299,7 @@ impl<C> PoolState<C> {
         Some(idle)
     }
 
-    /// The connection that has been idle for longest, of any class.
+    /// Takes the longest-idle connection of any class.
     fn take_oldest_idle(&mut self) -> Option<Idle<C>> {
         let list = self
             .idle

@@ -1,6 +1,7 @@
-//! Replicas that are read from. Each has a pool of its own under an id above those of all shards, so that whatever
-//! runs a read on a shard can run it there. How much of its primary's log a replica has is asked again and again while
-//! somebody reads from it: it shows everything up to the moment at which such a question began that it has answered.
+//! Read replicas. Each has its own pool, under an id above all shard ids, so any code that runs a
+//! read on a shard can run it on a replica. While a replica is in use, a poll repeatedly waits for
+//! it to reach its primary's GTID position. After a successful poll, the replica is known to have
+//! everything committed before that poll started.
 
 use crate::{
     BackendConnection, BackendError, PoolSet, TextLimits, config::ReadFrom, pool::ShardPool,
@@ -24,50 +25,50 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-/// Ids of replicas begin here; shards are counted from 1.
+/// The first replica id; shard ids start at 1.
 const FIRST_ID: u32 = 1 << 31;
-/// Between two questions.
+/// Interval between polls.
 const PAUSE: Duration = Duration::from_millis(100);
-/// After so many of them that nobody wanted, it is asked no more.
+/// Polling is suspended after this many consecutive polls without a read.
 const UNWANTED_MAX: u32 = 100;
-/// How long a replica may take to have what its primary had, in seconds; then it is asked anew.
+/// Seconds that one poll waits for the replica to reach the primary's position.
 const WAIT_S: u64 = 1;
-/// How long one question may take with all that it needs.
+/// Timeout for one poll, including connecting.
 const QUESTION_MAX: Duration = Duration::from_secs(4);
-/// How long a read waits for a replica; then it goes to the primary.
+/// How long a read waits for a replica before it goes to the primary.
 const PATIENCE: Duration = Duration::from_millis(20);
-/// For so long nobody waits for a replica that somebody has waited for in vain.
+/// After a wait for a replica times out, reads do not wait for it again for this long.
 const LATE_FOR: Duration = Duration::from_secs(1);
 
-/// A replica.
+/// A read replica.
 #[derive(Debug)]
 pub struct Reader {
     pub(super) pool: Arc<ShardPool>,
     address: ServerAddress,
-    /// It has all that its primary had at this moment.
+    /// The replica has everything that its primary had at this time.
     has: watch::Sender<Option<Instant>>,
     asked: Notify,
     wanted: AtomicBool,
     late_until: Mutex<Option<Instant>>,
 }
 
-/// All replicas, as far as anybody reads from them.
+/// All read replicas; empty until replica reads are first requested.
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     all: ArcSwap<BTreeMap<ShardId, Arc<Reader>>>,
-    /// Whether there is anybody.
+    /// Whether replica reads were ever requested.
     wanted: AtomicBool,
-    /// The last version of plans that was heard of, and when.
+    /// The latest `Catalog::planned` epoch, and when it was first observed.
     heard: Mutex<Option<(Epoch, Instant)>>,
 }
 
 impl Readers {
-    /// From now on replicas are read from; true when they were not before.
+    /// Enables replica reads. Returns true if they were disabled.
     pub(super) fn want(&self) -> bool {
         !self.wanted.swap(true, Relaxed)
     }
 
-    /// Follows the catalog. `open` makes a pool for a server of a shard. True when others are there now.
+    /// Syncs with the catalog, creating pools with `open`. Returns true if the replicas changed.
     pub(super) fn follow(
         &self,
         catalog: &Catalog,
@@ -120,32 +121,32 @@ impl Readers {
     }
 }
 
-/// Who reads.
+/// The inputs for choosing a read's replica.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading<'a> {
-    /// From where it wants to.
+    /// The session's read preference.
     pub from: ReadFrom,
-    /// The catalog that the statement was planned by.
+    /// The catalog that the statement was planned with.
     pub catalog: &'a Catalog,
-    /// Sessions stay with a replica: each has a number.
+    /// The session id, which keeps a session on the same replica.
     pub session: u32,
 }
 
 impl PoolSet {
-    /// From now on replicas are read from too.
+    /// Enables replica reads.
     pub fn want_readers(&self, catalog: &Catalog) {
         if self.readers.want() {
             self.apply_catalog(catalog);
         }
     }
 
-    /// Since when everything that led to a catalog is on the shards; None when that was never heard of.
+    /// A time by which the primaries had every write that preceded `catalog`; `None` if unknown.
     pub fn heard_of(&self, catalog: &Catalog) -> Option<Instant> {
         let heard = *self.readers.heard.lock();
         heard.filter(|(planned, _)| *planned == catalog.planned).map(|(_, since)| since)
     }
 
-    /// The replica of a shard that a session reads from; None for the primary.
+    /// Chooses the replica of a shard that a session reads from; `None` means the primary.
     pub fn reader(&self, shard: ShardId, reading: Reading<'_>) -> Option<Arc<Reader>> {
         let Reading { from, catalog, session } = reading;
         let own = self.own_address();
@@ -169,7 +170,7 @@ impl PoolSet {
         among.get(session as usize % count).map(|one| Arc::clone(one))
     }
 
-    /// The shard of a replica; a shard is its own.
+    /// Maps a replica id to its shard; a shard id maps to itself.
     pub fn home(&self, id: ShardId) -> ShardId {
         match id.0 < FIRST_ID {
             true => id,
@@ -178,7 +179,7 @@ impl PoolSet {
     }
 }
 
-/// The zone of a process that listens there.
+/// The zone of the process that listens on `own`.
 fn zone_of_socket(catalog: &Catalog, own: SocketAddr) -> Option<&str> {
     catalog.zone_of(&own.ip().to_string(), own.port())
 }
@@ -195,12 +196,12 @@ impl Reader {
         }
     }
 
-    /// Its id, by which statements are run there.
+    /// The shard id under which statements run on this replica.
     pub fn id(&self) -> ShardId {
         self.pool.shard()
     }
 
-    /// Whether it shows everything of a moment. When it is not known to, it is asked now.
+    /// Whether the replica is known to have caught up to `moment`. If not, triggers a poll.
     pub fn shows(&self, moment: Instant) -> bool {
         self.wanted.store(true, Relaxed);
         let shows = self.has.borrow().is_some_and(|has| has >= moment);
@@ -210,7 +211,7 @@ impl Reader {
         shows
     }
 
-    /// Waits a little until it does; false when it is too far behind.
+    /// Waits briefly for the replica to catch up to `moment`. Returns false if it lags too far.
     pub async fn waited_for(&self, moment: Instant) -> bool {
         if self.late_until.lock().is_some_and(|late| Instant::now() < late) {
             return false;
@@ -223,13 +224,13 @@ impl Reader {
     }
 }
 
-/// A connection to each side.
+/// Connections to a replica and to its primary.
 struct Sides {
     primary: BackendConnection,
     replica: BackendConnection,
 }
 
-/// Asks a replica how much it has, as long as somebody wants to know.
+/// Polls a replica's progress while reads need it.
 pub(super) async fn watch(pools: Arc<PoolSet>, reader: Arc<Reader>, stop: Shutdown) {
     let mut sides = None::<Sides>;
     let mut unwanted = 0;
@@ -243,13 +244,13 @@ pub(super) async fn watch(pools: Arc<PoolSet>, reader: Arc<Reader>, stop: Shutdo
             }
             Some(Ok(Ok(false))) => {}
             Some(Ok(Err(error))) => {
-                tracing::debug!(replica = %reader.pool.name(), %error, "a replica cannot be asked");
+                tracing::debug!(replica = %reader.pool.name(), %error, "cannot check a replica's progress");
                 sides = None;
             }
             Some(Err(_)) => sides = None,
         }
         unwanted = if reader.wanted.swap(false, Relaxed) { 0 } else { unwanted + 1 };
-        // Without connections there is nothing to hurry for.
+        // After a failed connection, wait the full interval even if a poll is requested.
         let hurry = sides.is_some();
         let next = async {
             match unwanted < UNWANTED_MAX {
@@ -264,7 +265,7 @@ pub(super) async fn watch(pools: Arc<PoolSet>, reader: Arc<Reader>, stop: Shutdo
     }
 }
 
-/// Whether the replica comes to have all that the primary has now.
+/// Whether the replica reaches the primary's current GTID position within [`WAIT_S`].
 async fn has_all(
     pools: &PoolSet,
     reader: &Reader,

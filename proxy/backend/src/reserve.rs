@@ -1,29 +1,30 @@
-//! Connections beyond the pools' limit. Transactions keep those that they have while they wait for one more, so
-//! full pools of two shards can wait for each other for ever. A few such transactions at a time get a pass, with which they
-//! open what they need on any shard: they end, and what they kept goes to the next ones.
+//! Overflow permits for connections beyond the pool limit. A transaction keeps its connections
+//! while it waits for another, so the full pools of two shards can deadlock. A few such
+//! transactions at a time get a permit to open what they need on any shard. They can then finish
+//! and release their connections to the next ones.
 
 use std::{sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One pass for so many connections of a pool.
+/// Pool connections per overflow permit.
 const CONNECTIONS_PER_PASS: usize = 8;
-/// In a pool that moves a holder has its turn by then, and nothing has to be opened.
+/// Delay before a holder takes a permit. A pool that is not deadlocked serves it sooner.
 const PATIENCE: Duration = Duration::from_millis(50);
 
-/// Kept by the connection that was opened with it first.
+/// An overflow permit, owned by the first connection that was opened with it.
 pub type Pass = OwnedSemaphorePermit;
 
-/// The passes of all pools of a proxy.
+/// The overflow permits that all pools of a proxy share.
 #[derive(Clone, Debug)]
 pub(crate) struct Reserve(Arc<Semaphore>);
 
 impl Reserve {
-    /// For pools of this size.
+    /// Creates the permits for pools of `connections_max` connections each.
     pub(super) fn new(connections_max: usize) -> Self {
         Self(Arc::new(Semaphore::new(connections_max.div_ceil(CONNECTIONS_PER_PASS))))
     }
 
-    /// A pass for a holder that has begun to wait just now. Cancel-safe.
+    /// Waits for a permit, for a holder that has just joined a queue. Cancel-safe.
     pub(super) async fn pass(&self) -> Option<Pass> {
         tokio::time::sleep(PATIENCE).await;
         self.0.clone().acquire_owned().await.ok()

@@ -1,4 +1,4 @@
-//! Results of the proxy's own small queries, read whole and within limits.
+//! Fully buffered, size-limited results of the proxy's own small queries.
 
 use crate::{BackendError, connection::BackendConnection};
 use bytes::Bytes;
@@ -10,12 +10,12 @@ use shardline_wire::{
     row::TextRow,
 };
 
-/// Bounds of a [`TextResult`].
+/// Size limits of a [`TextResult`].
 #[derive(Clone, Copy, Debug)]
 pub struct TextLimits {
-    /// Rows at most.
+    /// Maximum number of rows.
     pub rows_max: usize,
-    /// Bytes of all rows at most.
+    /// Maximum total size of the rows, in bytes.
     pub bytes_max: usize,
 }
 
@@ -25,7 +25,7 @@ impl Default for TextLimits {
     }
 }
 
-/// What is left of [`TextLimits`].
+/// The unused remainder of [`TextLimits`].
 #[derive(Debug)]
 pub(super) struct Bounds {
     rows: usize,
@@ -37,7 +37,7 @@ impl Bounds {
         Bounds { rows: limits.rows_max, bytes: limits.bytes_max }
     }
 
-    /// One more row; whether it is within the limits.
+    /// Accounts for one more row. Returns false if it exceeds the limits.
     fn take(&mut self, bytes: usize) -> bool {
         let within = self.rows > 0 && self.bytes >= bytes;
         self.rows = self.rows.saturating_sub(1);
@@ -46,21 +46,21 @@ impl Bounds {
     }
 }
 
-/// The whole result of a small query.
+/// The complete result of a small query.
 #[derive(Clone, Debug, Default)]
 pub struct TextResult {
-    /// Its columns.
+    /// The column definitions.
     pub columns: Vec<ColumnDefinition>,
-    /// Its rows; None is NULL.
+    /// The rows; a `None` value is NULL.
     pub rows: Vec<Vec<Option<Bytes>>>,
 }
 
 impl BackendConnection {
-    /// Run a statement and read its rows.
+    /// Runs a statement and reads its rows.
     ///
     /// # Errors
-    /// [`BackendError::Server`] leaves the connection usable; others, and more rows than
-    /// the limits allow, do not.
+    /// [`BackendError::Server`] leaves the connection usable; others, including a result over the
+    /// limits, do not.
     pub async fn query_rows(
         &mut self,
         sql: &[u8],
@@ -69,13 +69,13 @@ impl BackendConnection {
         self.send(Command::Query(sql)).await?;
         let (result, ok) = self.read_one_result(&mut Bounds::new(limits)).await?;
         if ok.status.contains(Status::MORE_RESULTS) {
-            return Err(self.unexpected("several results"));
+            return Err(self.unexpected("multiple result sets"));
         }
         self.response_ended(ok.status);
         Ok(result)
     }
 
-    /// The next result: rows, or none, and the packet that ends it.
+    /// Reads the next result: its rows, if any, and its final packet.
     pub(super) async fn read_one_result(
         &mut self,
         bounds: &mut Bounds,
@@ -88,7 +88,7 @@ impl BackendConnection {
                 return Ok((TextResult::default(), ok));
             }
             Some(&ERR) => return Err(self.server_error(&head)),
-            Some(&LOCAL_INFILE) => return Err(self.unexpected("a request for a local file")),
+            Some(&LOCAL_INFILE) => return Err(self.unexpected("a LOCAL INFILE request")),
             _ => {}
         }
         let count = column::decode_count(&head).map_err(|source| self.unreadable(source))?;
@@ -104,14 +104,14 @@ impl BackendConnection {
                 return Ok((result, end.map_err(|source| self.unreadable(source))?));
             }
             if !bounds.take(payload.len()) {
-                return Err(self.unexpected("more rows than the proxy takes"));
+                return Err(self.unexpected("the result set exceeds the proxy's size limit"));
             }
             let row = TextRow::new(&payload)
                 .map(|value| value.map(|value| value.map(Bytes::copy_from_slice)))
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(|source| self.unreadable(source))?;
             if row.len() != count {
-                return Err(self.unexpected("a row of another length"));
+                return Err(self.unexpected("a row with the wrong number of columns"));
             }
             result.rows.push(row);
         }

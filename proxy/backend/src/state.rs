@@ -1,5 +1,5 @@
-//! What a session has set, and what a backend connection has applied: the same type,
-//! so that the difference of the two is what must be sent before a statement. Pure.
+//! Session state. One type describes both what a session has set and what a backend connection has
+//! applied, so their difference is what must be sent before a statement. No I/O.
 
 mod collations;
 mod literal;
@@ -10,27 +10,27 @@ pub use restore::{NotRestorable, Restore, RestoreCommand, diff};
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
-/// Session variables that one session may change at most.
+/// Maximum number of session variables that one session may change.
 pub const VARIABLES_MAX: usize = 512;
-/// User variables that one session may hold at most.
+/// Maximum number of user variables per session.
 pub const USER_VARIABLES_MAX: usize = 4096;
-/// Bytes of all names and literals of one session's variables at most.
+/// Maximum total bytes of the names and literals of one session's variables.
 pub const STATE_BYTES_MAX: usize = 4 << 20;
 
-/// Variables that follow the database and are set anew by every USE.
+/// Variables that depend on the current database and are reset by every USE.
 const DATABASE_VARIABLES: [&str; 2] = ["character_set_database", "collation_database"];
-/// Pairs of names for one variable: the last name that was set counts.
+/// Pairs of names for the same variable; the one set last wins.
 const ALIASES: [(&str, &str); 3] = [
     ("tx_isolation", "transaction_isolation"),
     ("tx_read_only", "transaction_read_only"),
     ("identity", "last_insert_id"),
 ];
-/// How long a statement may wait for a row lock, in seconds.
+/// The variable that limits a row lock wait, in seconds.
 pub const LOCK_WAIT_TIMEOUT: &str = "innodb_lock_wait_timeout";
-/// The most of it while waits are short.
+/// The lock wait limit under [`LockWaits::Short`], in seconds.
 const SHORT_LOCK_WAIT_S: u64 = 3;
 
-/// Variables that no statement can put back: a connection that has them is not reused.
+/// Variables that no statement can reset. A connection that has set one is not reused.
 const NOT_RESTORABLE: [&str; 7] = [
     "gtid_next",
     "identity",
@@ -46,17 +46,17 @@ const NOT_RESTORABLE: [&str; 7] = [
 pub struct Names {
     /// `character_set_client`.
     client: Box<str>,
-    /// `character_set_results`; None is NULL (no conversion).
+    /// `character_set_results`; `None` is NULL (no conversion).
     results: Option<Box<str>>,
     /// `collation_connection`; its character set is `character_set_connection`.
     collation: Box<str>,
 }
 
 impl Names {
-    /// Names of character sets and of a collation.
+    /// Validates and lowercases the names of the character sets and the collation.
     ///
     /// # Errors
-    /// When a name has other characters than letters, digits and `_`.
+    /// A name is empty, is too long, or contains invalid characters.
     pub fn new(client: &str, results: Option<&str>, collation: &str) -> Result<Self, StateError> {
         for name in [Some(client), results, Some(collation)].into_iter().flatten() {
             check_name(name)?;
@@ -77,12 +77,12 @@ impl Names {
         }
     }
 
-    /// The same for statements that are written in UTF-8.
+    /// Returns a copy with `character_set_client` set to utf8mb4.
     pub fn with_utf8_client(&self) -> Self {
         Names { client: "utf8mb4".into(), ..self.clone() }
     }
 
-    /// The same for statements and results in UTF-8.
+    /// Returns a copy with the client and results character sets set to utf8mb4.
     pub fn in_utf8(&self) -> Self {
         Names { results: Some("utf8mb4".into()), ..self.with_utf8_client() }
     }
@@ -92,7 +92,7 @@ impl Names {
         &self.client
     }
 
-    /// `character_set_results`; None is NULL.
+    /// `character_set_results`; `None` is NULL.
     pub fn results(&self) -> Option<&str> {
         self.results.as_deref()
     }
@@ -102,25 +102,25 @@ impl Names {
         &self.collation
     }
 
-    /// Whether strings in statements are UTF-8 and are still that where a server compares them.
+    /// Whether string literals are sent in UTF-8 and stay UTF-8 when the server compares them.
     pub fn are_utf8(&self) -> bool {
         let within = if &*self.client == "utf8mb4" { "utf8mb4" } else { "utf8" };
         self.client_is_utf8() && self.collation.starts_with(within)
     }
 
-    /// Whether statement text is read as UTF-8.
+    /// Whether SQL text is read as UTF-8.
     pub fn client_is_utf8(&self) -> bool {
         self.client.starts_with("utf8")
     }
 }
 
-/// Why a setting cannot be kept.
+/// Why a setting cannot be stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
-    /// The name cannot be that of a variable, character set or collation.
-    #[error("'{name}' is not a name of a variable, character set or collation")]
+    /// The name is not valid for a variable, character set or collation.
+    #[error("'{name}' is not a valid variable, character set or collation name")]
     Name {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
     /// Too many session variables.
@@ -129,24 +129,24 @@ pub enum StateError {
     /// Too many user variables.
     #[error("a session may hold at most {USER_VARIABLES_MAX} user variables")]
     TooManyUserVariables,
-    /// Too many bytes.
-    #[error("the variables of a session may take at most {STATE_BYTES_MAX} bytes together")]
+    /// The variables exceed [`STATE_BYTES_MAX`].
+    #[error("a session's variables may use at most {STATE_BYTES_MAX} bytes in total")]
     TooManyBytes,
 }
 
 /// How long a session's statements wait for row locks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LockWaits {
-    /// As the session or the server says.
+    /// As set in the session or on the server.
     #[default]
     AsSet,
-    /// Three seconds, or less where the session or the server says less: the transaction is on
-    /// several shards, so that waits may be deadlocks that no server sees.
+    /// 3 s, or less if the session or server sets less. Used by multi-shard transactions, whose
+    /// waits may be deadlocks that no server can detect.
     Short,
 }
 
-/// What a session has set, or what a backend connection has applied. A clone costs a
-/// counter; a change copies what is shared.
+/// The settings of a session, or those applied on a backend connection. Copy-on-write: a clone only
+/// increments a reference count.
 #[derive(Clone, Debug)]
 pub struct SessionState(Arc<Settings>, LockWaits, Privileged);
 
@@ -179,7 +179,7 @@ impl PartialEq for SessionState {
 impl Eq for SessionState {}
 
 impl SessionState {
-    /// What a connection has right after its handshake.
+    /// Creates the state of a connection right after its handshake.
     pub fn new(names: Names, database: Option<&str>) -> Self {
         let settings = Settings {
             database: database.map(Into::into),
@@ -202,7 +202,7 @@ impl SessionState {
         self.2
     }
 
-    /// Chooses how long statements wait for row locks; what was set is kept.
+    /// Sets the lock wait mode, without changing the session's own `innodb_lock_wait_timeout`.
     pub fn set_lock_waits(&mut self, waits: LockWaits) {
         self.1 = waits;
     }
@@ -212,14 +212,14 @@ impl SessionState {
         self.1
     }
 
-    /// What `innodb_lock_wait_timeout` is to be, as SQL text.
+    /// The effective `innodb_lock_wait_timeout`, as a SQL expression.
     fn lock_wait(&self) -> Cow<'_, str> {
         let set = self.variable(LOCK_WAIT_TIMEOUT).map(SqlLiteral::as_str);
         match (self.1, set) {
             (LockWaits::AsSet, None) => "DEFAULT".into(),
             (LockWaits::AsSet, Some(set)) => set.into(),
             (LockWaits::Short, None) => {
-                // MySQL takes the bare LEAST for a decimal number.
+                // Without the cast, MySQL types LEAST as a decimal.
                 let least = format!("LEAST({SHORT_LOCK_WAIT_S},@@global.{LOCK_WAIT_TIMEOUT})");
                 format!("CAST({least} AS UNSIGNED)").into()
             }
@@ -235,7 +235,7 @@ impl SessionState {
         self.0.database.as_deref()
     }
 
-    /// Choose a database, or none.
+    /// Sets or clears the current database.
     pub fn set_database(&mut self, database: Option<&str>) {
         if self.database() == database && !self.has_database_variables() {
             return;
@@ -251,15 +251,15 @@ impl SessionState {
         &self.0.names
     }
 
-    /// Choose the character sets.
+    /// Sets the character sets.
     pub fn set_names(&mut self, names: Names) {
         if self.0.names != names {
             Arc::make_mut(&mut self.0).names = names;
         }
     }
 
-    /// The literal that a session variable was set to; None while it has its default.
-    /// The name is in lower case.
+    /// Returns a session variable's literal; `None` if it has its default. `name` must be
+    /// lowercase.
     pub fn variable(&self, name: &str) -> Option<&SqlLiteral> {
         self.0.variables.get(name)
     }
@@ -269,11 +269,10 @@ impl SessionState {
         self.0.variables.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// Note that a session variable was set. The variables of [`Names`] are not set
-    /// this way.
+    /// Records that a session variable was set. Not for the variables in [`Names`].
     ///
     /// # Errors
-    /// When the name is none or a limit is reached.
+    /// The name is invalid, or a limit is reached.
     pub fn set_variable(&mut self, name: &str, value: SqlLiteral) -> Result<(), StateError> {
         check_name(name)?;
         let name = name.to_ascii_lowercase();
@@ -295,7 +294,7 @@ impl SessionState {
         Ok(())
     }
 
-    /// Note that a session variable was set to DEFAULT.
+    /// Records that a session variable was set to DEFAULT.
     pub fn set_variable_default(&mut self, name: &str) {
         let name = name.to_ascii_lowercase();
         self.forget_variable(&name);
@@ -308,7 +307,7 @@ impl SessionState {
         }
     }
 
-    /// The literal that a user variable holds; None for NULL. The name is in lower case.
+    /// Returns a user variable's literal; `None` for NULL. `name` must be lowercase.
     pub fn user_variable(&self, name: &str) -> Option<&SqlLiteral> {
         self.0.user_variables.get(name)
     }
@@ -318,10 +317,10 @@ impl SessionState {
         self.0.user_variables.iter().map(|(name, value)| (&**name, value))
     }
 
-    /// Note the value of a user variable; names are compared without regard to case.
+    /// Records a user variable's value. Names are case-insensitive.
     ///
     /// # Errors
-    /// When a limit is reached.
+    /// A limit is reached.
     pub fn set_user_variable(&mut self, name: &str, value: SqlLiteral) -> Result<(), StateError> {
         let name = name.to_lowercase();
         let old = self.user_variable(&name).map(|old| name.len() + old.as_str().len());
@@ -343,27 +342,26 @@ impl SessionState {
         Ok(())
     }
 
-    /// What `SET TRANSACTION` chose for the next transaction, as its text after that word.
+    /// The characteristics that `SET TRANSACTION` chose for the next transaction, as SQL text.
     pub fn next_transaction(&self) -> Option<&str> {
         self.0.next_transaction.as_deref()
     }
 
-    /// Note `SET TRANSACTION characteristics`, as recognised by the router.
+    /// Records `SET TRANSACTION characteristics`, as parsed by the router.
     pub fn set_next_transaction(&mut self, characteristics: Option<&str>) {
         if self.next_transaction() != characteristics {
             Arc::make_mut(&mut self.0).next_transaction = characteristics.map(Into::into);
         }
     }
 
-    /// The isolation level that the session has chosen for its transactions, in capitals, with spaces:
-    /// `REPEATABLE READ`.
+    /// The isolation level that the session has set, spelled like `REPEATABLE READ`, if any.
     pub fn isolation(&self) -> Option<String> {
         let chosen = ["transaction_isolation", "tx_isolation"];
         let level = chosen.iter().find_map(|name| self.variable(name))?;
         Some(level.plain_text().to_ascii_uppercase().replace('-', " "))
     }
 
-    /// Whether that is SERIALIZABLE.
+    /// Whether the session has set the isolation level SERIALIZABLE.
     pub fn is_serializable(&self) -> bool {
         self.isolation().is_some_and(|level| level == "SERIALIZABLE")
     }

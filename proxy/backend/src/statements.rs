@@ -1,5 +1,4 @@
-//! The prepared statements of one backend connection: bounded, the least recently used
-//! one is closed first. Pure.
+//! A bounded LRU cache of one backend connection's prepared statements. No I/O.
 
 use crate::state::SessionState;
 use shardline_wire::column::ColumnDefinition;
@@ -11,29 +10,29 @@ use std::{
     },
 };
 
-/// Statements that all connections of a proxy to one server keep: a quarter of what servers allow by default for all
-/// of their clients. Each connection may keep one beyond it.
+/// Limit on prepared statements across a proxy's connections to one server: 25% of the default
+/// `max_prepared_stmt_count`. Each connection may keep one statement beyond it.
 const ALL_MAX: usize = 4_096;
 
-/// How many statements the connections to one server keep together.
+/// The number of prepared statements across all connections to one server.
 #[derive(Debug, Default)]
 pub(crate) struct Together(AtomicUsize);
 
 /// A statement that is prepared on a connection.
 #[derive(Clone, Debug)]
 pub struct BackendStatement {
-    /// Its number on that connection.
+    /// The statement id on that connection.
     pub id: u32,
-    /// Its parameters.
+    /// The parameter definitions.
     pub parameters: Box<[ColumnDefinition]>,
-    /// The columns of its result; empty when it has none.
+    /// The result columns; empty if the statement returns no rows.
     pub columns: Box<[ColumnDefinition]>,
-    /// Warnings of the preparation.
+    /// The warning count from preparing the statement.
     pub warnings: u16,
 }
 
 impl BackendStatement {
-    /// A statement that the proxy answers itself.
+    /// Creates a statement that the proxy answers itself.
     pub fn local(columns: Box<[ColumnDefinition]>) -> Self {
         BackendStatement { id: 0, parameters: Box::default(), columns, warnings: 0 }
     }
@@ -42,13 +41,13 @@ impl BackendStatement {
 #[derive(Debug)]
 struct Entry {
     statement: Arc<BackendStatement>,
-    /// What the connection had applied: the same text means something else under
-    /// another database, sql_mode or character set.
+    /// The connection's state at prepare time: the same SQL text has another meaning under another
+    /// database, sql_mode or character set.
     prepared_under: SessionState,
     used_at: u64,
 }
 
-/// Statements by their text.
+/// Prepared statements, keyed by SQL text.
 #[derive(Debug)]
 pub(crate) struct Statements {
     by_text: HashMap<Box<[u8]>, Vec<Entry>, foldhash::fast::RandomState>,
@@ -70,13 +69,13 @@ impl Statements {
         Statements { by_text, count: 0, count_max: count_max.max(1), clock: 0, together }
     }
 
-    /// Counts them with those of others from now on. Only before there are any.
+    /// Sets the counter that is shared with other connections. The cache must be empty.
     pub(crate) fn count_together(&mut self, together: Arc<Together>) {
         debug_assert_eq!(self.count, 0, "they were counted elsewhere");
         self.together = together;
     }
 
-    /// The statement of this text, if it is prepared under such a state.
+    /// Finds the statement for `text` that was prepared under a state equivalent to `applied`.
     pub(crate) fn find(
         &mut self,
         text: &[u8],
@@ -89,7 +88,7 @@ impl Statements {
         Some(&entry.statement)
     }
 
-    /// Make room for one more; returns the number of the statement to be closed.
+    /// Evicts a statement if the cache is full. Returns the id to close.
     pub(crate) fn make_room(&mut self) -> Option<u32> {
         let is_free = self.together.0.load(Ordering::Relaxed) < ALL_MAX;
         if self.count == 0 || (self.count < self.count_max && is_free) {
@@ -98,9 +97,9 @@ impl Statements {
         self.close_oldest()
     }
 
-    /// Forgets the least recently used one, if there is any; returns its number, to be closed.
+    /// Evicts the least recently used statement, if any. Returns the id to close.
     pub(crate) fn close_oldest(&mut self) -> Option<u32> {
-        // The number is bounded and a preparation costs a round trip: a scan is cheap.
+        // The cache is bounded and preparing costs a round trip, so a scan is cheap.
         let oldest = self
             .by_text
             .values()
@@ -124,7 +123,7 @@ impl Statements {
         self.by_text.entry(text.into()).or_default().push(entry);
     }
 
-    /// Forget a statement, which the server no longer has or is told to close.
+    /// Removes a statement that the server no longer has or is about to close.
     pub(crate) fn remove(&mut self, id: u32) {
         self.by_text.retain(|_, entries| {
             entries.retain(|entry| entry.statement.id != id);

@@ -1,106 +1,106 @@
-//! A column's type as a table map describes it: the type's number with its metadata.
+//! Column types of a `TABLE_MAP_EVENT`: a type code and its type-specific metadata.
 
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
-/// A type with all that is needed to read its values.
+/// A column type, with the metadata needed to decode its values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ColumnType {
     /// An integer of 1, 2, 3, 4 or 8 bytes.
     Int {
-        /// Bytes of a value.
+        /// Storage size in bytes.
         bytes: u8,
     },
-    /// Single precision.
+    /// `FLOAT`.
     Float,
-    /// Double precision.
+    /// `DOUBLE`.
     Double,
-    /// A packed decimal.
+    /// `DECIMAL`, in the packed binary format.
     Decimal {
-        /// Digits in all.
+        /// Total number of digits, 1 to 65.
         precision: u8,
-        /// Digits after the point.
+        /// Number of digits after the decimal point.
         scale: u8,
     },
     /// `BIT(n)`.
     Bit {
-        /// Bits, 1 to 64.
+        /// Width in bits, 1 to 64.
         bits: u8,
     },
-    /// A year.
+    /// `YEAR`.
     Year,
-    /// A date.
+    /// `DATE`.
     Date,
-    /// A time of before MySQL 5.6, or of a MariaDB table that was made with `mysql56_temporal_format=OFF`,
-    /// without fraction.
+    /// `TIME` in the format without fractional seconds: from before MySQL 5.6, or in a MariaDB
+    /// table created with `mysql56_temporal_format=OFF`.
     OldTime,
-    /// The same for a date and time.
+    /// `DATETIME` in the pre-5.6 format, without fractional seconds.
     OldDateTime,
-    /// The same for a timestamp.
+    /// `TIMESTAMP` in the pre-5.6 format, without fractional seconds.
     OldTimestamp,
-    /// A span of time.
+    /// `TIME` (`MYSQL_TYPE_TIME2`).
     Time {
-        /// Digits of the fraction, 0 to 6.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
-    /// A date and time without zone.
+    /// `DATETIME` (`MYSQL_TYPE_DATETIME2`).
     DateTime {
-        /// Digits of the fraction, 0 to 6.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
-    /// A moment.
+    /// `TIMESTAMP` (`MYSQL_TYPE_TIMESTAMP2`).
     Timestamp {
-        /// Digits of the fraction, 0 to 6.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
     /// `CHAR`, `BINARY`, and MariaDB's UUID, INET4 and INET6.
     Char {
-        /// Bytes that a value has at most, and of a binary one exactly.
+        /// Maximum length in bytes; the exact length for binary types.
         bytes: u16,
     },
     /// `VARCHAR` and `VARBINARY`.
     VarChar {
-        /// Bytes that a value has at most.
+        /// Maximum length in bytes.
         bytes: u16,
         /// Whether each value may be compressed (MariaDB's `COMPRESSED`).
         compressed: bool,
     },
     /// `TEXT` and `BLOB` of all sizes.
     Blob {
-        /// Bytes of a value's length, 1 to 4.
+        /// Size of the length prefix in bytes, 1 to 4.
         length_bytes: u8,
         /// Whether each value may be compressed (MariaDB's `COMPRESSED`).
         compressed: bool,
     },
-    /// One of a list.
+    /// `ENUM`.
     Enum {
-        /// Bytes of a value, 1 or 2.
+        /// Storage size in bytes, 1 or 2.
         bytes: u8,
     },
-    /// Some of a list.
+    /// `SET`.
     Set {
-        /// Bytes of a value, 1 to 8.
+        /// Storage size in bytes, 1 to 8.
         bytes: u8,
     },
     /// MySQL's binary JSON.
     Json {
-        /// Bytes of a value's length, 1 to 4.
+        /// Size of the length prefix in bytes, 1 to 4.
         length_bytes: u8,
     },
-    /// A geometry: number of the reference system and well-known binary.
+    /// A spatial type, stored as an SRID followed by Well-Known Binary (WKB).
     Geometry {
-        /// Bytes of a value's length, 1 to 4.
+        /// Size of the length prefix in bytes, 1 to 4.
         length_bytes: u8,
     },
-    /// MySQL's vector of single-precision numbers.
+    /// MySQL's `VECTOR` of single-precision floats.
     Vector {
-        /// Bytes of a value's length, 1 to 4.
+        /// Size of the length prefix in bytes, 1 to 4.
         length_bytes: u8,
     },
 }
 
 impl ColumnType {
-    /// Reads the metadata of the type with this number. `Ok(None)`: a type that is not decoded.
+    /// Reads the metadata for type code `kind`. Returns `Ok(None)` for an unsupported type.
     pub(crate) fn decode(kind: u8, metadata: &mut Reader) -> Result<Option<Self>, DecodeError> {
         const FIELD: &str = "column metadata";
         Ok(Some(match kind {
@@ -121,7 +121,7 @@ impl ColumnType {
             246 => {
                 let [precision, scale] = metadata.array(FIELD)?;
                 if !(1..=65).contains(&precision) || scale > 38 || scale > precision {
-                    return Err(DecodeError::Invalid { field: "decimal's precision" });
+                    return Err(DecodeError::Invalid { field: "decimal precision" });
                 }
                 Self::Decimal { precision, scale }
             }
@@ -153,8 +153,8 @@ impl ColumnType {
         }))
     }
 
-    /// CHAR, ENUM and SET share a type; the metadata tells them apart. Lengths of more than 255 bytes
-    /// have their two highest bits in the first byte, inverted.
+    /// CHAR, ENUM and SET share a type code, and the metadata holds the real type. A length over
+    /// 255 bytes has its two highest bits in the first byte, inverted.
     fn string([kind, length]: [u8; 2]) -> Result<Self, DecodeError> {
         if kind & 0x30 != 0x30 {
             let bytes = u16::from((kind & 0x30) ^ 0x30) << 4 | u16::from(length);
@@ -168,7 +168,7 @@ impl ColumnType {
         }
     }
 
-    /// Whether the list of signs in a table map has a bit for it.
+    /// Whether the table map's `SIGNEDNESS` bitmap has a bit for this type.
     pub fn is_numeric(self) -> bool {
         matches!(
             self,
@@ -176,14 +176,14 @@ impl ColumnType {
         )
     }
 
-    /// Whether the list of character sets in a table map has a place for it.
+    /// Whether the table map's character set metadata has an entry for this type.
     pub fn is_text(self) -> bool {
         matches!(self, Self::Char { .. } | Self::VarChar { .. } | Self::Blob { .. })
     }
 }
 
 fn digits(metadata: &mut Reader) -> Result<u8, DecodeError> {
-    let field = "digits of the fraction";
+    let field = "fractional seconds precision";
     metadata.u8(field).and_then(|digits| match digits {
         0..=6 => Ok(digits),
         _ => Err(DecodeError::Invalid { field }),
@@ -191,7 +191,7 @@ fn digits(metadata: &mut Reader) -> Result<u8, DecodeError> {
 }
 
 fn length_bytes(metadata: &mut Reader) -> Result<u8, DecodeError> {
-    let field = "bytes of a length";
+    let field = "length prefix size";
     metadata.u8(field).and_then(|bytes| match bytes {
         1..=4 => Ok(bytes),
         _ => Err(DecodeError::Invalid { field }),

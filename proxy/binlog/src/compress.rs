@@ -1,5 +1,5 @@
-//! Decompression with a known size: zlib for MariaDB's events and columns, zstd for MySQL's
-//! transaction payloads. Memory grows with what really comes out, never with what a header promises.
+//! Decompression to a known size: zlib for MariaDB's events and columns, zstd for MySQL's
+//! transaction payloads. Memory grows with the actual output, not with the declared size.
 
 use std::io::Read;
 
@@ -9,10 +9,10 @@ use crate::decoder::EVENT_MAX;
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
-/// What is reserved before anything came out.
+/// Maximum number of bytes allocated up front.
 const FIRST_RESERVED_MAX: usize = 1 << 20;
 
-/// Inflates to exactly `length` bytes. `wrapped`: with zlib's header and checksum.
+/// Inflates to exactly `length` bytes. `wrapped` means the data has a zlib header and checksum.
 pub(crate) fn inflate(
     compressed: &[u8],
     length: usize,
@@ -34,7 +34,7 @@ pub(crate) fn unzstd(compressed: &[u8], length: usize) -> Result<Bytes, DecodeEr
 fn exactly(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
     let field = "compressed data";
     let mut out = Vec::with_capacity(length.min(FIRST_RESERVED_MAX));
-    // One byte more than promised would show that the promise is wrong.
+    // Read one extra byte to detect output longer than declared.
     let read = source.take(length as u64 + 1).read_to_end(&mut out);
     match read {
         Ok(found) if found == length => Ok(Bytes::from(out)),
@@ -42,8 +42,9 @@ fn exactly(source: impl Read, length: usize) -> Result<Bytes, DecodeError> {
     }
 }
 
-/// The rest of a compressed event of MariaDB: a byte with 1 in the highest bit, the algorithm (0 is
-/// zlib) in three and the count of bytes of the length in the other bits; the length, big endian; zlib.
+/// Decompresses the rest of a compressed MariaDB event. The header byte has bit 7 set, the
+/// algorithm in bits 4-6 (0 is zlib) and the size of the length field in the low bits. The
+/// big-endian uncompressed length and the zlib data follow.
 pub(crate) fn event_rest(reader: &mut Reader) -> Result<Bytes, DecodeError> {
     let field = "compressed event";
     let head = reader.u8(field)?;

@@ -1,4 +1,4 @@
-//! Events that are not rows: where the log goes on, statements, the ends of transactions.
+//! Non-row binlog events: format description, rotate, heartbeat, query and incident.
 
 use bytes::Bytes;
 
@@ -6,7 +6,7 @@ use crate::compress;
 use crate::error::DecodeError;
 use crate::reader::{Reader, text};
 
-/// The two families of servers.
+/// The server flavor: MariaDB or MySQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Family {
     /// MariaDB.
@@ -15,28 +15,28 @@ pub enum Family {
     Mysql,
 }
 
-/// How events end.
+/// The checksum algorithm of binlog events (`binlog_checksum`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checksum {
-    /// Without checksum.
+    /// Events have no checksum.
     None,
-    /// With the CRC-32 of all bytes before it.
+    /// Each event ends with the CRC-32 of its preceding bytes.
     Crc32,
 }
 
-/// The first event of every file.
+/// `FORMAT_DESCRIPTION_EVENT`, the first event of every binlog file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatDescription {
     /// The server's version, such as `10.11.6-MariaDB-log`.
     pub server_version: Box<str>,
-    /// How the file's events end.
+    /// The checksum algorithm of the file's events.
     pub checksum: Checksum,
-    /// Bytes of a table's id in table maps and rows events.
+    /// Size in bytes of the table id in table map and rows events: 4 or 6.
     pub(crate) table_id_length: usize,
 }
 
 impl FormatDescription {
-    /// Reads a body with the checksum at its end, which this event always has room for.
+    /// Decodes the event body, including the checksum field that this event always has.
     pub(crate) fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let field = "format description";
         let mut reader = Reader::new(body);
@@ -52,11 +52,11 @@ impl FormatDescription {
         }
         let count = reader.remaining().checked_sub(5).ok_or(DecodeError::Truncated { field })?;
         let lengths = reader.bytes(count, field)?;
-        // Types are counted from 1; a table map's header is its id and two bytes of flags.
+        // Event types start at 1. A table map's post-header is the table id and 2 flag bytes.
         let table_id_length = match lengths.get(18) {
             Some(8) => 6,
             Some(6) => 4,
-            _ => return Err(DecodeError::Invalid { field: "table map's header" }),
+            _ => return Err(DecodeError::Invalid { field: "table map post-header length" }),
         };
         let checksum = match reader.u8(field)? {
             0 => Checksum::None,
@@ -66,13 +66,13 @@ impl FormatDescription {
         Ok(Self { server_version, checksum, table_id_length })
     }
 
-    /// Which family's server wrote the file.
+    /// Returns the flavor of the server that wrote the file.
     pub fn family(&self) -> Family {
         if self.server_version.contains("MariaDB") { Family::Mariadb } else { Family::Mysql }
     }
 }
 
-/// Where the log goes on.
+/// `ROTATE_EVENT`: the file and position at which the binlog continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotate {
     /// Position in the next file.
@@ -84,26 +84,26 @@ pub struct Rotate {
 impl Rotate {
     pub(crate) fn decode(body: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(body);
-        let position = reader.u64("next position")?;
-        Ok(Self { position, file: text(&reader.rest(), "next file")? })
+        let position = reader.u64("next binlog position")?;
+        Ok(Self { position, file: text(&reader.rest(), "next binlog file name")? })
     }
 }
 
-/// Sent while there is nothing new: the server is there, and this is how far the log goes.
+/// A heartbeat event, sent while the stream is idle, with the current end of the binlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// The file.
+    /// The current binlog file name.
     pub file: Box<str>,
-    /// The position in it.
+    /// The byte offset in that file.
     pub position: u64,
 }
 
 impl Heartbeat {
     pub(crate) fn decode(body: Bytes, end: u32) -> Result<Self, DecodeError> {
-        Ok(Self { file: text(&body, "heartbeat's file")?, position: u64::from(end) })
+        Ok(Self { file: text(&body, "heartbeat file name")?, position: u64::from(end) })
     }
 
-    /// The form for positions of more than 32 bits: fields of a type, a length and a value.
+    /// Decodes a version 2 heartbeat: type-length-value fields that allow positions over 32 bits.
     pub(crate) fn decode_v2(body: Bytes) -> Result<Self, DecodeError> {
         let field = "heartbeat";
         let mut reader = Reader::new(body);
@@ -124,12 +124,12 @@ impl Heartbeat {
     }
 }
 
-/// A statement: `BEGIN`, `COMMIT`, DDL, and changes that are not logged as rows.
+/// `QUERY_EVENT`: `BEGIN`, `COMMIT`, DDL, or a change logged in statement format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// The session's number.
+    /// The connection id of the session that ran the statement.
     pub thread_id: u32,
-    /// The error that the statement ended with; 0 for none.
+    /// The statement's error code; 0 if it succeeded.
     pub error: u16,
     /// The default database; empty for none.
     pub database: Box<str>,
@@ -146,26 +146,26 @@ impl Query {
         let database_length = usize::from(reader.u8(field)?);
         let error = reader.u16(field)?;
         let variables = usize::from(reader.u16(field)?);
-        reader.skip(variables, "query's variables")?;
+        reader.skip(variables, "query status variables")?;
         let database = reader.bytes(database_length, "default database")?;
         reader.skip(1, "default database")?;
         let sql = if compressed { compress::event_rest(&mut reader)? } else { reader.rest() };
         Ok(Self { thread_id, error, database: text(&database, "default database")?, sql })
     }
 
-    /// Whether the statement is this one, in any case and with spaces around it.
+    /// Whether the SQL text equals `statement`, ignoring case and surrounding whitespace.
     pub fn is(&self, statement: &str) -> bool {
         self.sql.trim_ascii().eq_ignore_ascii_case(statement.as_bytes())
     }
 
-    /// Whether the statement begins with these words.
+    /// Whether the SQL text starts with `words`, ignoring case and leading whitespace.
     pub fn starts_with(&self, words: &str) -> bool {
         let head = self.sql.trim_ascii().get(..words.len());
         head.is_some_and(|head| head.eq_ignore_ascii_case(words.as_bytes()))
     }
 }
 
-/// An incident as an error.
+/// Decodes an `INCIDENT_EVENT` into the error that reports it.
 pub(crate) fn incident(body: Bytes) -> Result<DecodeError, DecodeError> {
     let mut reader = Reader::new(body);
     let number = reader.u16("incident")?;

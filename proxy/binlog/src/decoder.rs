@@ -1,5 +1,5 @@
-//! From a stream of events' bytes to events: checks each checksum, keeps the tables that rows events
-//! refer to, decompresses, and refuses what it does not understand.
+//! The binlog event decoder. Verifies checksums, tracks the table maps that rows events refer to,
+//! decompresses events, and rejects unsupported ones.
 
 use crate::{
     compress,
@@ -17,55 +17,55 @@ use crate::{
 use bytes::Bytes;
 use std::{collections::HashMap, sync::Arc};
 
-/// The most bytes that an event may have, also after decompression: the servers' own limit on packets.
+/// Maximum event size in bytes, also after decompression. Equals the servers' packet size limit.
 pub const EVENT_MAX: usize = 1 << 30;
-/// The most tables that one statement may describe.
+/// Maximum number of table maps per statement.
 const TABLES_MAX: usize = 16_384;
 const CHECKSUM_LENGTH: usize = 4;
 
-/// One event.
+/// A decoded binlog event.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// Its header.
+    /// The common event header.
     pub header: EventHeader,
-    /// What it says.
+    /// The type-specific content.
     pub body: Body,
 }
 
-/// What an event says.
+/// The decoded content of a binlog event.
 #[derive(Clone, Debug)]
 pub enum Body {
-    /// The first event of a file.
+    /// The format description event that starts every binlog file.
     Format(FormatDescription),
-    /// The log goes on elsewhere; also the first event of a stream, which names the file.
+    /// A switch to another binlog file. Also the first event of a stream, naming its file.
     Rotate(Rotate),
-    /// The server shut down; the log goes on in the next file.
+    /// The server shut down; the binlog continues in the next file.
     Stop,
-    /// Nothing new.
+    /// A heartbeat on an idle stream.
     Heartbeat(Heartbeat),
-    /// A statement.
+    /// A query event, which holds a SQL statement.
     Query(Query),
-    /// The commit of a transaction.
+    /// `XID_EVENT`: a transaction commit, with its XID.
     Xid(u64),
-    /// A transaction of a MariaDB begins.
+    /// A MariaDB GTID event, which starts a transaction.
     MariadbGtid(MariadbGtidEvent),
-    /// The last transaction of each domain before this file.
+    /// The last GTID of each replication domain before this file.
     MariadbGtidList(Vec<MariadbGtid>),
-    /// A transaction of a MySQL begins.
+    /// A MySQL GTID event, which starts a transaction.
     MysqlGtid(MysqlGtidEvent),
-    /// All transactions before this file, encoded: [`GtidSet::decode`].
+    /// The encoded set of all GTIDs before this file; see [`GtidSet::decode`].
     PreviousGtids(Bytes),
-    /// The statement whose rows follow, when the server logs it.
+    /// The original SQL of the following rows events (`ROWS_QUERY` or `ANNOTATE_ROWS`).
     Statement(Bytes),
-    /// The rows events that follow are of this table.
+    /// The table map for the rows events that follow.
     TableMap(Arc<TableMap>),
-    /// Rows.
+    /// A write, update or delete rows event.
     Rows(Rows),
-    /// A statement ends without rows.
+    /// A dummy rows event that only marks the end of a statement.
     StatementEnd,
-    /// A whole transaction in one event, decompressed.
+    /// `TRANSACTION_PAYLOAD_EVENT`: all events of one transaction, decompressed.
     Payload(Vec<Event>),
-    /// Nothing that changes data.
+    /// An ignorable event that changes no data.
     Nothing,
 }
 
@@ -79,13 +79,13 @@ pub struct Decoder {
 }
 
 impl Decoder {
-    /// A decoder at the start of a stream whose reader asked for this kind of checksum. The first event
-    /// of each file tells what the file really has.
+    /// Creates a decoder for a stream requested with checksum algorithm `asked`. Each file's format
+    /// description event then sets the actual algorithm.
     pub fn new(asked: Checksum) -> Self {
         Self { checksum: asked, family: Family::Mysql, table_id_length: 6, tables: HashMap::new() }
     }
 
-    /// Decodes one whole event, checksum included.
+    /// Decodes one complete event, including its checksum.
     pub fn decode(&mut self, event: Bytes) -> Result<Event, DecodeError> {
         if event.len() > EVENT_MAX {
             return Err(DecodeError::TooLarge { field: "event", limit: EVENT_MAX });
@@ -107,8 +107,8 @@ impl Decoder {
         Ok(Event { header, body })
     }
 
-    /// The event that says how the others end. A server that sends one without checksums still leaves
-    /// room for its own.
+    /// Decodes a format description event and adopts its settings. This event has a checksum field
+    /// even when checksums are off.
     fn format(&mut self, header: EventHeader, event: &Bytes) -> Result<Event, DecodeError> {
         let format = FormatDescription::decode(event.slice(HEADER_LENGTH..))?;
         if format.checksum == Checksum::Crc32 {
@@ -139,9 +139,9 @@ impl Decoder {
             EventKind::Stop => Body::Stop,
             EventKind::Rotate => Body::Rotate(Rotate::decode(body)?),
             EventKind::FormatDescription => {
-                return Err(DecodeError::Invalid { field: "format description in a payload" });
+                return Err(DecodeError::Invalid { field: "format description inside a payload" });
             }
-            EventKind::Xid => Body::Xid(Reader::new(body).u64("transaction's number")?),
+            EventKind::Xid => Body::Xid(Reader::new(body).u64("transaction XID")?),
             EventKind::TableMap => Body::TableMap(self.table(body)?),
             EventKind::Rows(kind) => self.rows(body, kind)?,
             EventKind::Incident => return Err(control::incident(body)?),
@@ -149,7 +149,7 @@ impl Decoder {
             EventKind::HeartbeatV2 => Body::Heartbeat(Heartbeat::decode_v2(body)?),
             EventKind::RowsQuery => {
                 let mut reader = Reader::new(body);
-                // A byte of length that is too small for most statements.
+                // Skip the 1-byte length, which is too small for most statements.
                 reader.skip(1, "statement")?;
                 Body::Statement(reader.rest())
             }
@@ -162,7 +162,7 @@ impl Decoder {
                 Body::PreviousGtids(body)
             }
             EventKind::TransactionPayload if in_payload => {
-                return Err(DecodeError::Invalid { field: "payload in a payload" });
+                return Err(DecodeError::Invalid { field: "nested transaction payload" });
             }
             EventKind::TransactionPayload => Body::Payload(self.payload(body)?),
             EventKind::MariadbGtid => {
@@ -182,7 +182,7 @@ impl Decoder {
     fn table(&mut self, body: Bytes) -> Result<Arc<TableMap>, DecodeError> {
         let table = Arc::new(TableMap::decode(body, self.family, self.table_id_length)?);
         if self.tables.len() >= TABLES_MAX {
-            let field = "tables of a statement";
+            let field = "table maps per statement";
             return Err(DecodeError::TooLarge { field, limit: TABLES_MAX });
         }
         self.tables.insert(table.id, Arc::clone(&table));
@@ -203,8 +203,8 @@ impl Decoder {
         Ok(body)
     }
 
-    /// Fields of a type, a length and a value, up to a type of 0; then the compressed events, which have
-    /// no checksums of their own.
+    /// Decodes a transaction payload: type-length-value fields ending with type 0, then the
+    /// compressed events, which have no checksums of their own.
     fn payload(&mut self, body: Bytes) -> Result<Vec<Event>, DecodeError> {
         let field = "transaction payload";
         let mut reader = Reader::new(body);
@@ -236,7 +236,7 @@ impl Decoder {
                 compress::unzstd(&packed, original)?
             }
             Some(255) => packed,
-            _ => return Err(DecodeError::Invalid { field: "payload's compression" }),
+            _ => return Err(DecodeError::Invalid { field: "payload compression type" }),
         };
         self.inner_events(events)
     }
@@ -244,7 +244,7 @@ impl Decoder {
     fn inner_events(&mut self, mut bytes: Bytes) -> Result<Vec<Event>, DecodeError> {
         let mut events = Vec::new();
         while !bytes.is_empty() {
-            let field = "event in a payload";
+            let field = "event inside a payload";
             let length = bytes.get(9..13).and_then(|length| length.try_into().ok());
             let length = length.map(u32::from_le_bytes).ok_or(DecodeError::Truncated { field })?;
             let length = usize::try_from(length)
@@ -260,8 +260,8 @@ impl Decoder {
     }
 }
 
-/// Where the body of an event with a checksum ends. The first event of a file that is still written has
-/// a flag that its checksum does not cover.
+/// Verifies the event's checksum and returns the offset at which its body ends. The checksum does
+/// not cover the in-use flag, which is set in the first event of an open binlog file.
 fn verified(event: &Bytes, header: EventHeader) -> Result<usize, DecodeError> {
     let end = event
         .len()

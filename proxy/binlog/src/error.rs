@@ -1,85 +1,84 @@
-//! Why bytes are not events that can be used. A reader of a binlog stops at any of these: going on
-//! would lose changes in silence.
+//! Binlog decoding errors. A reader must stop at any of them, or it would silently lose changes.
 
 use thiserror::Error;
 
 /// Why an event, a row or a value cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The bytes end inside a field.
-    #[error("{field}: the event ends too early")]
+    /// The event ends in the middle of a field.
+    #[error("{field}: unexpected end of binlog event")]
     Truncated {
         /// The field that was being read.
         field: &'static str,
     },
-    /// A field holds what the format does not know.
-    #[error("{field}: the value is not valid here")]
+    /// A field has a value that the format does not allow.
+    #[error("{field}: invalid value")]
     Invalid {
         /// The field that was being read.
         field: &'static str,
     },
-    /// A field is larger than a limit of this crate.
-    #[error("{field}: more than {limit}")]
+    /// A field exceeds a limit of this crate.
+    #[error("{field}: exceeds the limit of {limit}")]
     TooLarge {
         /// The field that was being read.
         field: &'static str,
         /// The limit, in bytes or in items.
         limit: usize,
     },
-    /// The event's checksum is not that of its bytes.
-    #[error("event of type {kind} at end position {end}: its checksum does not fit its bytes")]
+    /// The event's checksum does not match its content.
+    #[error("checksum mismatch in binlog event of type {kind} at end position {end}")]
     Checksum {
-        /// The event's type.
+        /// The event type code.
         kind: u8,
-        /// The position after the event, as its header says.
+        /// The event's end position, from its header.
         end: u32,
     },
-    /// The event's type is not known and its header does not say that it may be ignored.
-    #[error("event of unknown type {kind} at end position {end}")]
+    /// The event type is unknown and the header does not flag it as ignorable.
+    #[error("unknown binlog event type {kind} at end position {end}")]
     UnknownEvent {
-        /// The event's type.
+        /// The event type code.
         kind: u8,
-        /// The position after the event, as its header says.
+        /// The event's end position, from its header.
         end: u32,
     },
-    /// The event is known and cannot be used.
-    #[error("{event} event at end position {end}: {advice}")]
+    /// The event type is known but not supported.
+    #[error("unsupported {event} event at end position {end}: {advice}")]
     Unsupported {
-        /// The event's name.
+        /// The name of the event type.
         event: &'static str,
-        /// The position after the event, as its header says.
+        /// The event's end position, from its header.
         end: u32,
-        /// Why, and what to do about it.
+        /// The reason or the remedy.
         advice: &'static str,
     },
-    /// The server says that its log may lack changes.
+    /// An `INCIDENT_EVENT`: the server reports that its binlog may be missing changes.
     #[error("the server recorded an incident ({number}) in its binlog: {message}")]
     Incident {
-        /// The server's number for it; 1 is lost events.
+        /// The incident number; 1 is `LOST_EVENTS`.
         number: u16,
-        /// The server's text.
+        /// The server's description of the incident.
         message: String,
     },
-    /// A rows event names a table that no event before it described.
-    #[error("rows of table id {table_id}, which no event described")]
+    /// A rows event has no preceding table map event.
+    #[error("rows event for table id {table_id} has no preceding table map event")]
     UnknownTable {
-        /// The server's id of the table.
+        /// The table id in the rows event.
         table_id: u64,
     },
     /// A column has a type that this crate does not decode.
-    #[error("column {column} of {table} has type {kind}, which cannot be decoded")]
+    #[error("column {column} of {table} has unsupported type code {kind}")]
     UnsupportedColumn {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// Its place, from 0.
+        /// The zero-based column index.
         column: usize,
-        /// The type's number.
+        /// The column type code.
         kind: u8,
     },
 }
 
 impl DecodeError {
-    /// Whether the bytes are not what a server writes. Otherwise the event is only of a kind that is not read.
+    /// Whether the data is corrupt, as opposed to well-formed but unsupported.
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Unsupported { .. }

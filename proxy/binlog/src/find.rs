@@ -1,8 +1,8 @@
-//! Finds the one transaction of a stream that inserts a certain row, without decoding the rows of others.
+//! Finds the transaction that inserts a marker row, without decoding other transactions' rows.
 //!
-//! A transaction is told by a row that it may have last, so its events are kept undecoded, up to a limit,
-//! until its end. What cannot be read inside of other transactions (statements, XA, other engines)
-//! does not matter and is passed over; inside of the wanted one it is the error.
+//! The marker may be a transaction's last row, so its events are buffered undecoded, up to a limit,
+//! until it ends. Unsupported events (statement format, XA, other engines) are skipped in other
+//! transactions, and are an error only in the target transaction.
 
 use crate::control::Query;
 use crate::decoder::{Body, Event};
@@ -11,27 +11,27 @@ use crate::rows::{ChangeKind, Row, Rows};
 use crate::table_map::TableMap;
 use crate::transaction::{CollectError, Collector, Limits, Progress, Transaction};
 
-/// The row that tells the wanted transaction.
+/// The marker row that identifies the target transaction.
 #[derive(Clone, Copy)]
 pub struct Mark<'a> {
-    /// The database of its table.
+    /// The database of the marker table.
     pub database: &'a str,
-    /// Its table.
+    /// The name of the marker table.
     pub table: &'a str,
-    /// Whether a row that is inserted there is the one.
+    /// Returns whether a row inserted into that table is the marker.
     pub is_it: &'a (dyn Fn(&Row) -> bool + Sync),
 }
 
-/// See the module's text.
+/// Scans binlog events for the transaction that inserts a [`Mark`].
 pub struct Finder<'a> {
     mark: Mark<'a>,
-    /// The tables whose changes are wanted.
+    /// Selects the tables whose changes are collected.
     wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
     limits: Limits,
     open: Option<Open>,
 }
 
-/// A transaction that has begun.
+/// The transaction being scanned.
 #[derive(Default)]
 struct Open {
     events: Vec<Event>,
@@ -41,7 +41,7 @@ struct Open {
 }
 
 impl<'a> Finder<'a> {
-    /// A finder between transactions.
+    /// Creates a finder positioned between transactions.
     pub fn new(
         mark: Mark<'a>,
         wanted: &'a (dyn Fn(&TableMap) -> bool + Sync),
@@ -50,11 +50,10 @@ impl<'a> Finder<'a> {
         Self { mark, wanted, limits, open: None }
     }
 
-    /// Takes the next event as the decoder gave it. The transaction when this was its end.
+    /// Processes the decoder's next result. Returns the target transaction at its last event.
     ///
     /// # Errors
-    /// The wanted transaction is there and cannot be gathered, or an event outside of any
-    /// transaction cannot be decoded.
+    /// The target transaction cannot be collected, or an event is corrupt.
     pub fn push(
         &mut self,
         event: Result<Event, DecodeError>,
@@ -96,7 +95,7 @@ impl<'a> Finder<'a> {
                 }
                 Ok(None)
             }
-            // A server that died inside a transaction has not committed it.
+            // The server stopped or restarted, so an open transaction was never committed.
             Body::Format(_) | Body::Stop => {
                 self.open = None;
                 Ok(None)
@@ -160,7 +159,7 @@ impl<'a> Finder<'a> {
                 return Ok(Some(found));
             }
         }
-        Err(CollectError::OutOfOrder { event: "the end" })
+        Err(CollectError::OutOfOrder { event: "end of transaction" })
     }
 }
 

@@ -1,5 +1,5 @@
-//! Entry points for fuzzing: each takes any bytes and must not panic, nor take more memory than the
-//! bytes justify. `corpus/<entry>/` holds inputs that a test runs each time.
+//! Fuzz targets. Each accepts arbitrary bytes and must not panic or allocate out of proportion to
+//! its input. A test runs the inputs in `corpus/<entry>/`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -11,15 +11,15 @@ use crate::literal;
 use crate::table_map::TableMap;
 use crate::transaction::{Collector, Limits, Progress};
 
-/// An entry point.
+/// A fuzz target.
 pub type Entry = fn(&[u8]);
 
-/// All entry points by the names of their corpus folders.
+/// All fuzz targets, each with the name of its corpus directory.
 pub const ENTRIES: [(&str, Entry); 4] =
     [("stream", stream), ("json", json), ("gtid_set", gtid_set), ("table_map", table_map)];
 
-/// Events one after the other as in a file, without checksums until an event says otherwise: decoded,
-/// their rows too, and gathered to transactions.
+/// Decodes consecutive events and their rows, as in a binlog file, and collects transactions.
+/// Checksums are off until a format description event enables them.
 pub fn stream(bytes: &[u8]) {
     let mut rest = Bytes::copy_from_slice(bytes);
     let mut decoder = Decoder::new(Checksum::None);
@@ -48,17 +48,17 @@ fn decode_rows(event: &Event) {
     }
 }
 
-/// A binary JSON: what is decoded prints and has an expression or none.
+/// Decodes binary JSON, then formats it as text and as a SQL expression.
 pub fn json(bytes: &[u8]) {
     if let Ok(json) = Json::decode(&Bytes::copy_from_slice(bytes)) {
         let text = json.to_string();
-        // A control character is six bytes of text.
+        // A control character is escaped as 6 bytes of text.
         assert!(text.len() <= 400 + bytes.len() * 400, "{} from {}", text.len(), bytes.len());
         let _ = literal::json(&json);
     }
 }
 
-/// A set of transaction ids: decoded, it encodes to a set that is equal.
+/// Checks that a GTID set round-trips through its binary and text forms.
 pub fn gtid_set(bytes: &[u8]) {
     if let Ok(set) = GtidSet::decode(Bytes::copy_from_slice(bytes)) {
         let mut out = BytesMut::new();
@@ -72,7 +72,7 @@ pub fn gtid_set(bytes: &[u8]) {
     }
 }
 
-/// A table map's body.
+/// Decodes the body of a table map event.
 pub fn table_map(bytes: &[u8]) {
     for (family, id_length) in [(Family::Mariadb, 6), (Family::Mysql, 6), (Family::Mysql, 4)] {
         let _ = TableMap::decode(Bytes::copy_from_slice(bytes), family, id_length);

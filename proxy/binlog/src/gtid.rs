@@ -1,5 +1,4 @@
-//! Global transaction ids: MariaDB's `domain-server-sequence` and MySQL's `uuid[:tag]:number`, as
-//! events and as sets.
+//! GTID events and sets of MariaDB (`domain-server-sequence`) and MySQL (`uuid[:tag]:number`).
 
 pub mod executed;
 pub mod mariadb;

@@ -1,4 +1,4 @@
-//! The header that every event begins with, and the types of events that are known.
+//! The common binlog event header and the known event types.
 //!
 //! Sources: "Binlog Event Header" in MySQL's internals documentation, "2-Binlog Event Header" and
 //! the event pages of MariaDB's knowledge base.
@@ -7,56 +7,56 @@ use crate::{error::DecodeError, reader::Reader};
 use bitflags::bitflags;
 use bytes::Bytes;
 
-/// Bytes of a header; the same in every version that is read.
+/// Size of the event header in bytes, in all supported versions.
 pub const HEADER_LENGTH: usize = 19;
 
-/// Flags of a header.
+/// The flags field of an event header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EventFlags(u16);
 
 bitflags! {
     impl EventFlags: u16 {
-        /// The file was not closed; set in the first event of the file that is written now.
+        /// The binlog file has not been closed. Set in the first event of the active file.
         const IN_USE = 0x01;
-        /// The event is in no file: the server made it for this reader.
+        /// The server generated the event for this stream; it is not in any binlog file.
         const ARTIFICIAL = 0x20;
-        /// A reader that does not know the type may go on.
+        /// A reader that does not recognize the event type may skip the event.
         const IGNORABLE = 0x80;
     }
 }
 
 impl EventFlags {
-    /// Whether the event is in no file.
+    /// Whether the `ARTIFICIAL` flag is set.
     pub fn is_artificial(self) -> bool {
         self.contains(Self::ARTIFICIAL)
     }
 
-    /// Whether a reader that does not know the type may go on.
+    /// Whether the `IGNORABLE` flag is set.
     pub fn is_ignorable(self) -> bool {
         self.contains(Self::IGNORABLE)
     }
 }
 
-/// What precedes every event's body.
+/// The common header that precedes every event body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventHeader {
-    /// Seconds since 1970, UTC.
+    /// Event time in seconds since the Unix epoch.
     pub timestamp: u32,
-    /// The type's number.
+    /// The event type code.
     pub kind: u8,
-    /// The server that first executed the change.
+    /// The `server_id` of the server that first executed the change.
     pub server_id: u32,
-    /// Bytes of the event with header and checksum.
+    /// Event size in bytes, including the header and the checksum.
     pub length: u32,
-    /// The position after the event in its file. It is 0 in events that are in no file and, from
-    /// MariaDB 11.4, in those inside a transaction.
+    /// The end position of the event in its file. It is 0 in artificial events and, from MariaDB
+    /// 11.4, in events inside a transaction.
     pub end: u32,
-    /// Flags.
+    /// The event flags.
     pub flags: EventFlags,
 }
 
 impl EventHeader {
-    /// Reads the header of an event that is there whole, checksum included.
+    /// Decodes the header of a complete event, which must include its checksum.
     pub fn decode(event: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(event.clone());
         let header = Self {
@@ -74,7 +74,7 @@ impl EventHeader {
     }
 }
 
-/// What a type's number means to this crate.
+/// A binlog event type, as this crate classifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are the servers' own")]
 pub enum EventKind {
@@ -99,34 +99,34 @@ pub enum EventKind {
     MariadbGtid,
     MariadbGtidList,
     CompressedQuery,
-    /// The rest of the file is encrypted. A server decrypts the events that it sends.
+    /// The rest of the file is encrypted. The server decrypts the events that it sends.
     StartEncryption,
-    /// Known, without data, of no use here: made by group replication.
+    /// A Group Replication event, which carries no row data and is ignored.
     GroupReplication,
-    /// Marked by its type as ignorable.
+    /// An event whose type marks it as ignorable.
     Ignorable,
-    /// Known and refused: its name, and what to do.
+    /// A known but unsupported type: its name, and advice for the error message.
     Refused(&'static str, &'static str),
 }
 
-/// Which rows event it is.
+/// The operation and format of a rows event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RowsKind {
-    /// What happened to the rows.
+    /// Whether the rows were inserted, updated or deleted.
     pub change: crate::rows::ChangeKind,
-    /// Version 2 has a field for more data in its header.
+    /// Whether this is a version 2 event, whose post-header has an extra-data field.
     pub extra: bool,
     /// Whether the rows are compressed (MariaDB's `log_bin_compress`).
     pub compressed: bool,
 }
 
-const STATEMENT: &str = "it is logged as a statement: set binlog_format=ROW for all sessions";
-const XA: &str = "XA transactions are not followed: commit by other means";
+const STATEMENT: &str = "logged in statement format; set binlog_format=ROW for all sessions";
+const XA: &str = "XA transactions are not supported; commit without XA";
 const PARTIAL: &str = "set binlog_row_value_options='' (no PARTIAL_JSON) for all sessions";
-const OLD: &str = "it is of a server older than this reader knows";
+const OLD: &str = "the event was written by a server version that is too old";
 
 impl EventKind {
-    /// The meaning of a type's number; `None` when it is not known.
+    /// Classifies an event type code; `None` if it is unknown.
     pub fn from_byte(byte: u8) -> Option<Self> {
         use crate::rows::ChangeKind::{Delete, Insert, Update};
         let rows = |change, extra, compressed| Self::Rows(RowsKind { change, extra, compressed });

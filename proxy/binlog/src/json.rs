@@ -1,4 +1,4 @@
-//! MySQL's binary JSON: a tree of values with offsets. MariaDB's JSON is text and needs none of this.
+//! Decodes MySQL's binary JSON, a tree of values linked by offsets. MariaDB stores JSON as text.
 //!
 //! Source: the comment at the head of `json_binary.h` in MySQL.
 
@@ -11,12 +11,12 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// The deepest nesting that MySQL allows.
+/// MySQL's maximum nesting depth.
 const DEPTH_MAX: usize = 100;
 const FIELD: &str = "JSON";
 const INVALID: DecodeError = DecodeError::Invalid { field: FIELD };
 
-/// A JSON value with the types that MySQL tells apart.
+/// A JSON value, with the types that MySQL distinguishes.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Json {
     /// `null`.
@@ -25,7 +25,7 @@ pub enum Json {
     Bool(bool),
     /// A signed integer.
     Int(i64),
-    /// An unsigned integer, also when it is small.
+    /// An unsigned integer, even if it would fit in a signed one.
     UInt(u64),
     /// A double.
     Double(f64),
@@ -33,37 +33,37 @@ pub enum Json {
     String(Box<str>),
     /// A decimal.
     Decimal(Decimal),
-    /// A date.
+    /// A `DATE`.
     Date(Date),
-    /// A span.
+    /// A `TIME`.
     Time(Time),
-    /// A date and time.
+    /// A `DATETIME` or `TIMESTAMP`.
     DateTime(DateTime),
-    /// Bytes of another type, which print as `base64:type...:...`.
+    /// An opaque value of another SQL type, printed as `base64:type...:...`.
     Opaque {
-        /// The type's number.
+        /// The MySQL column type code.
         kind: u8,
-        /// The bytes.
+        /// The raw value.
         bytes: Bytes,
     },
     /// An array.
     Array(Vec<Json>),
-    /// An object in the server's order of keys.
+    /// An object, with its keys in the server's order.
     Object(Vec<(Box<str>, Json)>),
 }
 
 impl Json {
-    /// Reads a stored value.
+    /// Decodes a value in the binary storage format.
     pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         if bytes.is_empty() {
             return Ok(Self::Null);
         }
-        // In a valid value nothing is shared, so that its nodes and texts together are smaller than it.
+        // Valid values share no nodes, so the input size bounds nodes plus string bytes.
         let mut tree = Tree { budget: bytes.len() };
         tree.value(bytes[0], bytes.slice(1..), 0)
     }
 
-    /// Whether reading its text gives the same types again.
+    /// Whether the value keeps its types and content when printed as JSON text and parsed again.
     pub fn is_plain(&self) -> bool {
         match self {
             Self::Null | Self::Bool(_) | Self::Int(_) | Self::String(_) => true,
@@ -80,7 +80,8 @@ impl Json {
     }
 }
 
-/// MySQL 8.4 reads long numbers in texts one bit off. One of at most 15 digits near its point is exact everywhere.
+/// Whether every server parses the number exactly: at most 15 digits, with an exponent within 15 of
+/// zero. MySQL 8.4 parses longer numbers in JSON text with a 1-bit error.
 fn is_read_exactly(number: f64) -> bool {
     let text = format!("{number:e}");
     let Some((digits, exponent)) = text.split_once('e') else { return false };
@@ -130,7 +131,7 @@ impl Tree {
         })
     }
 
-    /// Bytes after their length, which has seven bits in each byte.
+    /// Reads bytes prefixed by a variable-length size, 7 bits per byte.
     fn counted(&mut self, reader: &mut Reader) -> Result<Bytes, DecodeError> {
         let mut length = 0u64;
         for place in 0..5 {
@@ -174,7 +175,7 @@ impl Tree {
         Ok(Json::Object(members))
     }
 
-    /// The count of elements. The size after it must not be more than there is.
+    /// Reads the element count, and checks the size that follows it against the available bytes.
     fn head(
         &mut self,
         reader: &mut Reader,
@@ -188,7 +189,7 @@ impl Tree {
         Ok(count)
     }
 
-    /// A type and either the value itself, if it is small, or its offset.
+    /// Reads a value entry: a type, then either a small inlined value or an offset.
     fn entry(
         &mut self,
         reader: &mut Reader,
@@ -215,7 +216,7 @@ fn offset(reader: &mut Reader, large: bool) -> Result<usize, DecodeError> {
     usize::try_from(reader.uint(bytes, FIELD)?).map_err(|_| INVALID)
 }
 
-/// Values of SQL types. Times are the servers' packed numbers: 24 bits of fraction at the end.
+/// Decodes an opaque value. Temporal types are packed integers whose low 24 bits are the fraction.
 fn opaque(kind: u8, bytes: Bytes) -> Result<Json, DecodeError> {
     let mut reader = Reader::new(bytes.clone());
     let value = match kind {

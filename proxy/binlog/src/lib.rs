@@ -1,10 +1,10 @@
-//! Binlog events of MariaDB (10.6 and later) and MySQL (8.0 and later), from bytes to values, and the
+//! Decodes binlog events of MariaDB (10.6 and later) and MySQL (8.0 and later), and generates the
 //! statements that undo a transaction's row changes.
 //!
-//! Synchronous, without I/O, and without panics on any input. Whoever reads a server's binlog sends
-//! what [`request`] builds, gives each event to a [`Decoder`], gathers a transaction's rows with
-//! [`transaction`] and undoes it with [`undo`]. What cannot be decoded exactly is an error, never
-//! skipped. Modules are listed in reading order.
+//! The crate is synchronous, does no I/O, and does not panic on any input. A binlog client sends
+//! the commands built by [`request`], passes each event to a [`Decoder`], collects a transaction's
+//! rows with [`transaction`] and undoes it with [`undo`]. Anything that cannot be decoded exactly
+//! is an error and is never skipped. Modules are listed in reading order.
 
 mod reader;
 

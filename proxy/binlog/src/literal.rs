@@ -1,16 +1,16 @@
-//! Values as SQL, exact to the byte. Nothing here depends on the session's character set: strings are
-//! hexadecimal, everything else is ASCII. The session must have what [`crate::undo::SESSION`] sets.
+//! Byte-exact SQL literals. They do not depend on the session's character set: strings are
+//! hexadecimal and everything else is ASCII. The session must use [`crate::undo::SESSION`].
 
 use crate::json::Json;
 use data_encoding::HEXLOWER;
 use std::fmt::Write;
 
-/// A binary string.
+/// Formats a binary string literal.
 pub fn binary(bytes: &[u8]) -> String {
     introduced("binary", bytes)
 }
 
-/// A text in a character set, of bytes in that set.
+/// Formats a string literal with a `charset` introducer. `bytes` must be in that character set.
 pub fn text(charset: &str, bytes: &[u8]) -> String {
     introduced(charset, bytes)
 }
@@ -25,21 +25,22 @@ fn introduced(charset: &str, bytes: &[u8]) -> String {
     out
 }
 
-/// An identifier between backticks.
+/// Quotes an identifier with backticks.
 pub fn name(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
-/// A floating-point number with an exponent and as many digits as give the same number again. Single
-/// precision is widened first: the server compares such a column with a literal as doubles, and
-/// only the widened number is equal to it (0.1 is not). The exponent matters too: for columns with a
-/// fixed count of decimals the servers compare literals that have such a count only roughly.
+/// Formats a float in exponent notation, with enough digits to round-trip. Widen a `FLOAT` value
+/// first: the server compares the column and the literal as doubles, so only the widened value
+/// matches (0.1 does not). The exponent is needed because the server compares a fixed-point literal
+/// with a `FLOAT(M,D)` or `DOUBLE(M,D)` column only approximately.
 pub fn double(number: f64) -> String {
     format!("{number:e}")
 }
 
-/// MySQL's binary JSON as an expression that gives the same types again; `None` if there is none. Text
-/// would turn decimals to doubles, dates to strings and small unsigned integers to signed ones.
+/// Builds a SQL expression that reproduces a JSON value with its types; `None` if impossible. JSON
+/// text would turn decimals into doubles, dates into strings, and small unsigned integers into
+/// signed integers.
 pub fn json(value: &Json) -> Option<String> {
     if value.is_plain() {
         let text = text("utf8mb4", value.to_string().as_bytes());
@@ -47,7 +48,7 @@ pub fn json(value: &Json) -> Option<String> {
     }
     match value {
         Json::Array(_) | Json::Object(_) => json_part(value),
-        // A scalar by itself would be taken for a JSON text.
+        // A bare scalar would be interpreted as JSON text.
         scalar => Some(format!("JSON_EXTRACT(JSON_ARRAY({}), '$[0]')", json_part(scalar)?)),
     }
 }
@@ -81,8 +82,8 @@ fn json_part(value: &Json) -> Option<String> {
     })
 }
 
-/// MariaDB's UUID as text. Those of versions 1 to 5 are stored with their parts turned round, which a
-/// set highest bit in byte 6 beside a clear one in byte 8 tells.
+/// Formats a stored MariaDB `UUID`. Versions 1 to 5 are stored with their segments reversed, which
+/// shows as the high bit set in byte 6 and a value of 1 to 0x80 in byte 8.
 pub fn uuid(stored: &[u8; 16]) -> String {
     let turned = stored[6] & 0x80 != 0 && (1..=0x80).contains(&stored[8]);
     let mut bytes = *stored;
@@ -103,13 +104,13 @@ pub fn uuid(stored: &[u8; 16]) -> String {
     out
 }
 
-/// MariaDB's INET6 as text.
+/// Formats a stored MariaDB `INET6`.
 pub fn inet6(stored: &[u8; 16]) -> String {
     let groups = stored.as_chunks::<2>().0.iter();
     groups.map(|pair| HEXLOWER.encode(pair)).collect::<Vec<_>>().join(":")
 }
 
-/// MariaDB's INET4 as text.
+/// Formats a stored MariaDB `INET4`.
 pub fn inet4([a, b, c, d]: &[u8; 4]) -> String {
     format!("{a}.{b}.{c}.{d}")
 }

@@ -1,18 +1,17 @@
-//! A place in a server's binlog.
+//! Binlog positions.
 
 use std::{cmp::Ordering, fmt};
 
-/// The end of an event: file and byte. Files are numbered in the order in which they are written.
+/// The end of a binlog event, as file and offset. Files are numbered in write order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
     /// Name of the file.
     pub file: String,
-    /// Bytes before it.
+    /// Byte offset in the file.
     pub offset: u64,
 }
 
 impl Position {
-    /// The file's number, which its name ends with.
     fn number(&self) -> u64 {
         let digits = self.file.rsplit('.').next().unwrap_or_default();
         digits.parse().unwrap_or(0)

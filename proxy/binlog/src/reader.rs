@@ -1,12 +1,11 @@
-//! A bounds-checked reader over an event's bytes. Every decoder of the crate reads through it, so
-//! none can panic or read past the end, whatever the bytes are. What it hands out shares memory
-//! with the event.
+//! A bounds-checked reader over an event's bytes. All decoders in the crate use it, so no input can
+//! cause a panic or an out-of-bounds read. Returned slices share memory with the event.
 
 use bytes::{Buf, Bytes};
 
 use crate::error::DecodeError;
 
-/// Reads from the front of a body. Little endian unless a name says otherwise.
+/// Reads fields from the front of an event body. Integers are little-endian unless noted.
 #[derive(Clone, Debug)]
 pub(crate) struct Reader {
     rest: Bytes,
@@ -36,7 +35,7 @@ impl Reader {
         Ok(self.rest.split_to(length))
     }
 
-    /// A length read from the bytes themselves, which may be larger than any memory.
+    /// Reads `length` bytes, where `length` is untrusted and may exceed `usize`.
     pub(crate) fn bytes_of(
         &mut self,
         length: u64,
@@ -63,7 +62,7 @@ impl Reader {
         Ok(found)
     }
 
-    /// Everything that is left.
+    /// Consumes all remaining bytes.
     pub(crate) fn rest(&mut self) -> Bytes {
         std::mem::take(&mut self.rest)
     }
@@ -84,7 +83,7 @@ impl Reader {
         self.array(field).map(u64::from_le_bytes)
     }
 
-    /// An integer of 0 to 8 bytes.
+    /// Reads a little-endian integer of 0 to 8 bytes.
     pub(crate) fn uint(&mut self, length: usize, field: &'static str) -> Result<u64, DecodeError> {
         let found = self.rest.get(..length.min(9)).ok_or(DecodeError::Truncated { field })?;
         if found.len() > 8 {
@@ -95,7 +94,7 @@ impl Reader {
         Ok(value)
     }
 
-    /// A big-endian integer of 0 to 8 bytes.
+    /// Reads a big-endian integer of 0 to 8 bytes.
     pub(crate) fn uint_be(
         &mut self,
         length: usize,
@@ -110,7 +109,7 @@ impl Reader {
         Ok(value)
     }
 
-    /// A length-encoded integer, as in the client protocol.
+    /// Reads a length-encoded integer, as in the client/server protocol.
     pub(crate) fn lenenc(&mut self, field: &'static str) -> Result<u64, DecodeError> {
         match self.u8(field)? {
             small @ 0..=0xfa => Ok(u64::from(small)),
@@ -126,7 +125,7 @@ impl Reader {
         self.bytes_of(length, field)
     }
 
-    /// A count of things that take at least one byte each of what is left.
+    /// Reads a length-encoded item count, which must not exceed the number of remaining bytes.
     pub(crate) fn lenenc_count(&mut self, field: &'static str) -> Result<usize, DecodeError> {
         let count = self.lenenc(field)?;
         usize::try_from(count)
@@ -136,7 +135,7 @@ impl Reader {
     }
 }
 
-/// A text that must be UTF-8, such as a name.
+/// Decodes a string that must be UTF-8, such as an identifier.
 pub(crate) fn text(bytes: &[u8], field: &'static str) -> Result<Box<str>, DecodeError> {
     std::str::from_utf8(bytes).map(Box::from).map_err(|_| DecodeError::Invalid { field })
 }

@@ -1,7 +1,7 @@
-//! What a reader sends to a server: settings of its session, and the commands that start the stream.
+//! Session settings and commands with which a replication client starts a binlog stream.
 //!
-//! A reader runs the [`settings`] as one-by-one statements, then sends [`register`] if it wants to be
-//! listed, then one of the dump commands. From then on each packet is one [`StreamPacket`].
+//! The client runs the [`settings`] one at a time, optionally sends [`register`] to be listed as a
+//! replica, and sends a dump command. Every packet after that is a [`StreamPacket`].
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::control::Family;
 use crate::gtid::mysql::GtidSet;
 
-/// How a reader wants the stream.
+/// Flags of the binlog dump commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DumpFlags {
-    /// End the stream where the log ends, instead of waiting for more.
+    /// `BINLOG_DUMP_NON_BLOCK`: stop at the end of the binlog instead of waiting for events.
     pub non_blocking: bool,
-    /// MariaDB: send the statements that rows come from.
+    /// MariaDB only: send `ANNOTATE_ROWS` events, which hold the original statements.
     pub annotate_rows: bool,
 }
 
@@ -25,9 +25,9 @@ impl DumpFlags {
     }
 }
 
-/// The statements that a reader's session must run before it asks for the stream. Checksums are always
-/// asked for. Without the capability a MariaDB would rewrite its transaction ids to `BEGIN`, and
-/// leave out what old readers do not know.
+/// Returns the statements to run before a dump command. Checksums are always requested. Without
+/// `@mariadb_slave_capability`, MariaDB would rewrite GTID events to `BEGIN` and omit events that
+/// old replicas do not support.
 pub fn settings(family: Family, heartbeat: Duration) -> Vec<String> {
     let period = heartbeat.as_nanos();
     let both = |name: &str, value: &str| {
@@ -48,8 +48,8 @@ pub fn settings(family: Family, heartbeat: Duration) -> Vec<String> {
     }
 }
 
-/// The statements that make a MariaDB start after these transactions (`0-1-5,1-1-7`) instead of at a
-/// position; the dump command then has an empty file name. `None` if the text is no such list.
+/// Returns the statements that make MariaDB start after a GTID position (`0-1-5,1-1-7`). The dump
+/// command must then have an empty file name. `None` if `gtids` is not a GTID list.
 pub fn start_after(gtids: &str) -> Option<Vec<String>> {
     let all: Result<Vec<_>, _> = gtids
         .split(',')
@@ -64,8 +64,8 @@ pub fn start_after(gtids: &str) -> Option<Vec<String>> {
     ])
 }
 
-/// COM_REGISTER_SLAVE: lists the reader in `SHOW REPLICAS`. The server id must be no other reader's and
-/// no server's: a second stream with the same id ends the first.
+/// Builds COM_REGISTER_SLAVE, which lists the client in `SHOW REPLICAS`. `server_id` must be unique
+/// among servers and binlog clients: a second stream with the same id terminates the first.
 pub fn register(server_id: u32, port: u16) -> Bytes {
     let mut out = BytesMut::with_capacity(18);
     out.put_u8(0x15);
@@ -78,8 +78,8 @@ pub fn register(server_id: u32, port: u16) -> Bytes {
     out.freeze()
 }
 
-/// COM_BINLOG_DUMP: from a position in a file, which is 4 at its start. MySQL and MariaDB both take
-/// positions of 32 bits here.
+/// Builds COM_BINLOG_DUMP, which streams from a file position; a file's first event is at 4. The
+/// position is limited to 32 bits on both MySQL and MariaDB.
 pub fn dump(server_id: u32, flags: DumpFlags, file: &str, position: u32) -> Bytes {
     let mut out = BytesMut::with_capacity(11 + file.len());
     out.put_u8(0x12);
@@ -90,7 +90,7 @@ pub fn dump(server_id: u32, flags: DumpFlags, file: &str, position: u32) -> Byte
     out.freeze()
 }
 
-/// MySQL's COM_BINLOG_DUMP_GTID: everything but the transactions of a set.
+/// Builds MySQL's COM_BINLOG_DUMP_GTID, which streams all transactions not in `except`.
 pub fn dump_gtid(server_id: u32, flags: DumpFlags, except: &GtidSet) -> Bytes {
     let mut set = BytesMut::new();
     except.encode(&mut set);
@@ -106,21 +106,21 @@ pub fn dump_gtid(server_id: u32, flags: DumpFlags, except: &GtidSet) -> Bytes {
     out.freeze()
 }
 
-/// One packet of a stream.
+/// One packet of a binlog stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StreamPacket {
-    /// An event, for the decoder.
+    /// A raw event, to be passed to the decoder.
     Event(Bytes),
-    /// The log's end, of a stream that does not wait.
+    /// An EOF packet: a non-blocking stream reached the end of the binlog.
     End,
-    /// The server's error as an ERR packet, which the client protocol's codec reads.
+    /// An undecoded ERR packet from the server.
     Error(Bytes),
-    /// None of these.
+    /// An unrecognized packet.
     Unknown,
 }
 
 impl StreamPacket {
-    /// Tells by the first byte.
+    /// Classifies a payload by its first byte.
     pub fn from_payload(payload: Bytes) -> Self {
         match payload.first() {
             Some(0) => Self::Event(payload.slice(1..)),

@@ -1,4 +1,4 @@
-//! Rows events: which rows of one table were inserted, updated or deleted, as images.
+//! Rows events: the before and after images of inserted, updated or deleted rows of one table.
 
 use std::sync::Arc;
 
@@ -11,49 +11,48 @@ use crate::reader::Reader;
 use crate::table_map::{COLUMNS_MAX, TableMap, is_set};
 use crate::value::{self, Value};
 
-/// What happened to a row.
+/// The type of a row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChangeKind {
-    /// It is new.
+    /// The row was inserted.
     Insert,
-    /// It has other values.
+    /// The row was updated.
     Update,
-    /// It is gone.
+    /// The row was deleted.
     Delete,
 }
 
-/// One image of a row: a value for each column of the table map, `None` where the image lacks it
-/// (`binlog_row_image`).
+/// A row image: one value per table map column, `None` if omitted under `binlog_row_image`.
 pub type Row = Vec<Option<Value>>;
 
-/// A row's images.
+/// The before and after images of one row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RowImages {
-    /// As it was; of updates and deletes.
+    /// The before image; `None` for inserts.
     pub before: Option<Row>,
-    /// As it is; of inserts and updates.
+    /// The after image; `None` for deletes.
     pub after: Option<Row>,
 }
 
-/// A rows event whose rows are decoded one by one.
+/// A rows event. Iterating over it decodes one row at a time.
 #[derive(Clone, Debug)]
 pub struct Rows {
     table: Arc<TableMap>,
     change: ChangeKind,
     flags: u16,
-    /// Columns of the only or the first image.
+    /// Bitmap of the columns present in the first or only image.
     first: Vec<u8>,
-    /// Columns of an update's second image.
+    /// Bitmap of the columns present in an update's after image.
     second: Vec<u8>,
     data: Reader,
 }
 
-/// The id of a rows event that has no table: it only ends a statement.
+/// The table id of a dummy rows event, which only marks the end of a statement.
 const NO_TABLE: u64 = 0xff_ffff;
-/// The flag of the last rows event of a statement.
+/// `STMT_END_F`: set on the last rows event of a statement.
 const STATEMENT_END: u16 = 1;
 
-/// A rows event before its table is known.
+/// A rows event not yet matched with its table map.
 pub(crate) struct RawRows {
     pub(crate) table_id: u64,
     flags: u16,
@@ -68,9 +67,9 @@ impl RawRows {
     ) -> Result<Self, DecodeError> {
         let mut body = Reader::new(body);
         let table_id = body.uint(id_length, "table id")?;
-        let flags = body.u16("rows flags")?;
+        let flags = body.u16("rows event flags")?;
         if kind.extra {
-            let field = "rows header's extra data";
+            let field = "rows event extra data";
             let length = usize::from(body.u16(field)?);
             let length = length.checked_sub(2).ok_or(DecodeError::Invalid { field })?;
             body.skip(length, field)?;
@@ -78,19 +77,18 @@ impl RawRows {
         Ok(Self { table_id, flags, body })
     }
 
-    /// Whether it is the last of its statement.
     pub(crate) fn ends_statement(&self) -> bool {
         self.flags & STATEMENT_END != 0
     }
 
-    /// Whether it has neither table nor rows.
+    /// Whether this is a dummy event, with no table and no rows.
     pub(crate) fn is_dummy(&self) -> bool {
         self.table_id == NO_TABLE
     }
 
     pub(crate) fn of(self, table: Arc<TableMap>, kind: RowsKind) -> Result<Rows, DecodeError> {
         let mut body = self.body;
-        let field = "rows' columns";
+        let field = "rows event columns";
         let count = usize::try_from(body.lenenc(field)?)
             .ok()
             .filter(|count| *count <= COLUMNS_MAX)
@@ -107,25 +105,25 @@ impl RawRows {
             if kind.compressed { Reader::new(compress::event_rest(&mut body)?) } else { body };
         let rows = Rows { table, change: kind.change, flags: self.flags, first, second, data };
         if rows.data.is_empty() {
-            // An image without columns has no bytes: how many rows there are cannot be told.
-            return Err(DecodeError::Invalid { field: "rows without values" });
+            // An image with no columns takes no bytes, so the row count cannot be determined.
+            return Err(DecodeError::Invalid { field: "empty row image" });
         }
         Ok(rows)
     }
 }
 
 impl Rows {
-    /// The table.
+    /// Returns the table map of the changed table.
     pub fn table(&self) -> &Arc<TableMap> {
         &self.table
     }
 
-    /// What happened to the rows.
+    /// Returns whether the rows were inserted, updated or deleted.
     pub fn change(&self) -> ChangeKind {
         self.change
     }
 
-    /// Whether it is the last event of its statement.
+    /// Whether this is the last rows event of its statement.
     pub fn ends_statement(&self) -> bool {
         self.flags & STATEMENT_END != 0
     }
@@ -133,7 +131,7 @@ impl Rows {
     fn image(&mut self, second: bool) -> Result<Row, DecodeError> {
         let present = if second { &self.second } else { &self.first };
         let count = (0..self.table.columns.len()).filter(|place| is_set(present, *place)).count();
-        let nulls = self.data.bytes(count.div_ceil(8), "row's nulls")?;
+        let nulls = self.data.bytes(count.div_ceil(8), "row NULL bitmap")?;
         let mut row = Vec::with_capacity(self.table.columns.len());
         let mut taken = 0;
         for (place, column) in self.table.columns.iter().enumerate() {
@@ -162,13 +160,13 @@ impl Rows {
             }
         };
         if self.data.remaining() == left {
-            return Err(DecodeError::Invalid { field: "rows without values" });
+            return Err(DecodeError::Invalid { field: "empty row image" });
         }
         Ok(images)
     }
 }
 
-/// Row by row; ends after the first error.
+/// Decodes one row at a time and stops after the first error.
 impl Iterator for Rows {
     type Item = Result<RowImages, DecodeError>;
 

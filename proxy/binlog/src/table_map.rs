@@ -1,7 +1,7 @@
-//! The event that describes a table before its rows: names, column types, and what
-//! `binlog_row_metadata` adds.
+//! `TABLE_MAP_EVENT`, which describes a table before its rows events: names, column types, and the
+//! optional metadata enabled by `binlog_row_metadata`.
 //!
-//! Source: the servers' own comment on `Table_map_log_event`.
+//! Source: the comment on `Table_map_log_event` in the server sources.
 
 use bytes::Bytes;
 
@@ -12,55 +12,55 @@ use crate::reader::{Reader, text};
 
 mod metadata;
 
-/// The most columns that a table can have.
+/// Maximum number of columns in a table.
 pub const COLUMNS_MAX: usize = 4_096;
-/// The collation of binary strings.
+/// The collation id of binary strings.
 pub const BINARY: u32 = 63;
 
-/// A table as it was when its rows changed.
+/// A table's structure at the time its rows were logged.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TableMap {
-    /// The server's id of the table: the key from its rows' events to this one.
+    /// The table id by which rows events refer to this table map.
     pub id: u64,
-    /// Database.
+    /// The database name.
     pub database: Box<str>,
-    /// Table.
+    /// The table name.
     pub table: Box<str>,
-    /// Columns in their order, hidden ones included.
+    /// The columns in table order, including hidden ones.
     pub columns: Vec<Column>,
 }
 
-/// One column of a table map. What is `None` was not logged (`binlog_row_metadata`).
+/// A table map column. Fields are `None` if they were not logged (`binlog_row_metadata`).
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub struct Column {
-    /// Its type.
+    /// The column type.
     pub kind: ColumnType,
     /// Whether NULL is allowed.
     pub nullable: bool,
-    /// Whether it is unsigned; of numeric columns.
+    /// Whether the column is unsigned. Numeric columns only.
     pub unsigned: Option<bool>,
-    /// The number of its collation; of texts and binary strings.
+    /// The collation id. Character and binary string columns only.
     pub charset: Option<u32>,
-    /// Its name.
+    /// The column name.
     pub name: Option<Box<str>>,
-    /// The labels of an ENUM or SET.
+    /// The members of an ENUM or SET.
     pub labels: Option<Vec<Bytes>>,
-    /// The number of its geometry type.
+    /// The geometry type code of a spatial column.
     pub geometry: Option<u32>,
-    /// The dimensions of a vector.
+    /// The number of dimensions of a `VECTOR` column.
     pub dimensions: Option<u64>,
-    /// Its place in the primary key.
+    /// The column's part in the primary key, if any.
     pub primary: Option<PrimaryPart>,
-    /// Whether `SELECT *` shows it (MySQL).
+    /// Whether the column is visible to `SELECT *` (MySQL only).
     pub visible: Option<bool>,
 }
 
-/// A column's part in the primary key.
+/// One key part of a primary key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PrimaryPart {
-    /// Its place in the key, from 0.
+    /// The zero-based position in the key.
     pub place: usize,
-    /// Characters or bytes of the column that are in the key; 0 for all.
+    /// The prefix length in characters or bytes; 0 for the whole column.
     pub prefix: u64,
 }
 
@@ -82,12 +82,12 @@ impl Column {
 }
 
 impl TableMap {
-    /// `database.table`.
+    /// Returns `database.table`.
     pub fn full_name(&self) -> String {
         format!("{}.{}", self.database, self.table)
     }
 
-    /// Reads a body.
+    /// Decodes the event body. `id_length` is the size of the table id in bytes.
     pub(crate) fn decode(
         body: Bytes,
         family: Family,
@@ -123,12 +123,12 @@ impl TableMap {
     }
 }
 
-/// Whether a bitmap has a bit; the lowest bit of a byte comes first.
+/// Whether bit `place` is set. Bits are numbered from the least significant bit of each byte.
 pub(crate) fn is_set(bitmap: &[u8], place: usize) -> bool {
     bitmap.get(place / 8).is_some_and(|byte| byte >> (place % 8) & 1 == 1)
 }
 
-/// A name with its length before and a NUL after it.
+/// Reads a length-prefixed, NUL-terminated name.
 fn name(reader: &mut Reader, field: &'static str) -> Result<Box<str>, DecodeError> {
     let length = usize::from(reader.u8(field)?);
     let name = reader.bytes(length, field)?;
@@ -182,6 +182,6 @@ mod tests {
         body[15] = 20;
         let error =
             TableMap::decode(Bytes::from(body), Family::Mysql, 6).expect_err("a typed array");
-        assert_eq!(error.to_string(), "column 0 of d.t has type 20, which cannot be decoded");
+        assert_eq!(error.to_string(), "column 0 of d.t has unsupported type code 20");
     }
 }

@@ -1,4 +1,4 @@
-//! Gathers the rows of one transaction after the other from a stream of events.
+//! Groups a stream of binlog events into transactions and collects their row changes.
 
 use std::sync::Arc;
 
@@ -12,92 +12,92 @@ use crate::gtid::mysql::MysqlGtidEvent;
 use crate::rows::{ChangeKind, Row, RowImages, Rows};
 use crate::table_map::TableMap;
 
-/// One row's change.
+/// A change to one row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RowChange {
-    /// The table as it was.
+    /// The table's structure at the time of the change.
     pub table: Arc<TableMap>,
-    /// What happened.
+    /// Whether the row was inserted, updated or deleted.
     pub kind: ChangeKind,
-    /// The row as it was; of updates and deletes.
+    /// The before image; `None` for inserts.
     pub before: Option<Row>,
-    /// The row as it became; of inserts and updates.
+    /// The after image; `None` for deletes.
     pub after: Option<Row>,
 }
 
-/// The id of a transaction.
+/// The GTID event of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionId {
-    /// Of a MariaDB.
+    /// A MariaDB GTID event.
     Mariadb(MariadbGtidEvent),
-    /// Of a MySQL.
+    /// A MySQL GTID event.
     Mysql(MysqlGtidEvent),
 }
 
-/// A committed transaction, or one statement that is its own transaction.
+/// A committed transaction, or a standalone statement such as DDL.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Transaction {
-    /// Its id, when the stream began before it.
+    /// The GTID event; `None` if the stream did not include it.
     pub id: Option<TransactionId>,
-    /// Its row changes in order.
+    /// The row changes, in binlog order.
     pub changes: Vec<RowChange>,
-    /// Its statements that are not logged as rows: DDL, mostly.
+    /// The statements logged in statement format, mostly DDL.
     pub statements: Vec<Query>,
-    /// The storage engine's number of it; `None` when it ended by a COMMIT statement or is DDL.
+    /// The XID; `None` for DDL and for transactions that end with a COMMIT query event.
     pub xid: Option<u64>,
-    /// The position after its last event, in the file that the last [`Progress::File`] named.
+    /// The end position of the last event, in the file named by the last [`Progress::File`].
     pub end: u32,
 }
 
-/// What an event brought.
+/// The result of passing one event to the collector.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Progress {
-    /// Nothing that is whole yet.
+    /// No transaction is complete yet.
     None,
-    /// The events that follow are in this file.
+    /// The binlog rotated; subsequent events are in this file.
     File(Rotate),
-    /// A transaction is whole.
+    /// A transaction is complete.
     Transaction(Transaction),
 }
 
-/// Why a transaction cannot be gathered.
+/// Why a transaction cannot be collected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CollectError {
-    /// Its rows cannot be decoded.
-    #[error("rows cannot be decoded")]
+    /// An event or row of the transaction cannot be decoded.
+    #[error("cannot decode binlog rows")]
     Rows(#[from] DecodeError),
-    /// It has more rows than the limit.
-    #[error("a transaction of more than {limit} rows")]
+    /// The transaction exceeds the row limit.
+    #[error("transaction changes more than {limit} rows")]
     TooManyRows {
-        /// The limit.
+        /// The maximum number of row changes.
         limit: usize,
     },
-    /// It has larger row images than the limit.
-    #[error("a transaction with more than {limit} bytes of events")]
+    /// The transaction's events exceed the size limit.
+    #[error("transaction has more than {limit} bytes of binlog events")]
     TooManyBytes {
-        /// The limit.
+        /// The maximum size in bytes.
         limit: usize,
     },
-    /// It mixes engines: a part of it was undone by its own statements, and which part cannot be told.
-    #[error("a transaction with {statement} in its log, which tables without transactions cause")]
+    /// The transaction mixes storage engines and logged a rollback; the undone part is unknown.
+    #[error("transaction has {statement} in the binlog because it changed nontransactional tables")]
     RolledBack {
-        /// The statement.
+        /// `ROLLBACK` or `ROLLBACK TO`.
         statement: &'static str,
     },
-    /// The stream does not begin at the start of a transaction, or lacks events.
-    #[error("{event} outside of a transaction")]
+    /// The stream starts in the middle of a transaction, or events are missing.
+    #[error("unexpected {event}: binlog events are missing or out of order")]
     OutOfOrder {
-        /// The event.
+        /// A description of the unexpected event.
         event: &'static str,
     },
 }
 
-/// Limits on one transaction.
+/// Size limits for one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Row changes.
+    /// Maximum number of row changes.
     pub rows_max: usize,
-    /// Bytes of its events.
+    /// Maximum total size of the events, in bytes.
     pub bytes_max: usize,
 }
 
@@ -107,19 +107,18 @@ impl Default for Limits {
     }
 }
 
-/// See the module's text. It sees only the tables that `wanted` picks: rows of others are passed over
-/// without being decoded.
+/// Collects events into transactions. Rows of tables that `wanted` rejects are skipped undecoded.
 #[derive(Debug)]
 pub struct Collector {
     limits: Limits,
     open: Option<Open>,
 }
 
-/// A transaction that has begun.
+/// The transaction being collected.
 #[derive(Debug, Default)]
 struct Open {
     id: Option<TransactionId>,
-    /// One statement follows, without commit.
+    /// A single statement follows, with no commit event.
     standalone: bool,
     changes: Vec<RowChange>,
     statements: Vec<Query>,
@@ -127,12 +126,12 @@ struct Open {
 }
 
 impl Collector {
-    /// A collector between transactions.
+    /// Creates a collector positioned between transactions.
     pub fn new(limits: Limits) -> Self {
         Self { limits, open: None }
     }
 
-    /// Takes the next event.
+    /// Processes the next event. `wanted` selects the tables whose rows are decoded.
     pub fn push(
         &mut self,
         event: Event,
@@ -162,9 +161,9 @@ impl Collector {
             Body::MysqlGtid(gtid) => self.begin(TransactionId::Mysql(gtid), true),
             Body::Query(query) => self.query(query, end),
             Body::Rows(rows) => self.rows(rows, wanted),
-            Body::Xid(xid) => Ok(self.commit(Some(xid), end, "a commit")?),
+            Body::Xid(xid) => Ok(self.commit(Some(xid), end, "XID event")?),
             Body::Rotate(rotate) => Ok(Progress::File(rotate)),
-            // A server that died inside a transaction has not committed it.
+            // The server stopped or restarted, so an open transaction was never committed.
             Body::Format(_) | Body::Stop => {
                 self.open = None;
                 Ok(Progress::None)
@@ -182,7 +181,7 @@ impl Collector {
 
     fn begin(&mut self, id: TransactionId, standalone: bool) -> Result<Progress, CollectError> {
         if self.open.is_some() {
-            return Err(CollectError::OutOfOrder { event: "a second transaction's start" });
+            return Err(CollectError::OutOfOrder { event: "GTID event inside a transaction" });
         }
         self.open = Some(Open { id: Some(id), standalone, ..Open::default() });
         Ok(Progress::None)
@@ -207,7 +206,7 @@ impl Collector {
         }
         let open = self.open.get_or_insert_with(|| Open { standalone: true, ..Open::default() });
         open.statements.push(query);
-        if open.standalone { self.commit(None, end, "a statement") } else { Ok(Progress::None) }
+        if open.standalone { self.commit(None, end, "query event") } else { Ok(Progress::None) }
     }
 
     fn rows(
@@ -215,7 +214,7 @@ impl Collector {
         rows: Rows,
         wanted: &dyn Fn(&TableMap) -> bool,
     ) -> Result<Progress, CollectError> {
-        let open = self.open.as_mut().ok_or(CollectError::OutOfOrder { event: "a rows event" })?;
+        let open = self.open.as_mut().ok_or(CollectError::OutOfOrder { event: "rows event" })?;
         if !wanted(rows.table()) {
             return Ok(Progress::None);
         }

@@ -1,15 +1,15 @@
-//! The statements that undo a committed transaction's row changes: in reverse order an insert is
-//! deleted, a delete is inserted, an update gets its image from before. Each does something only if
-//! the row still is what the transaction made of it.
+//! Generates the compensating statements that undo a committed transaction. In reverse order,
+//! inserted rows are deleted, deleted rows are reinserted, and updated rows get their before image.
+//! Each statement takes effect only if the row is still as the transaction left it.
 //!
-//! Who runs them does so in one local transaction of a session with the [`SESSION`] settings. Each
-//! statement must affect exactly one row. One that affects none, or ends with a duplicate key, has found
-//! a row that someone else has changed since: roll back and report both images. After it,
-//! [`UndoStatement::verify`] must count one row: then the row is what it was, to the byte.
+//! The caller runs them in one local transaction, in a session with the [`SESSION`] settings. Each
+//! must affect exactly one row. No affected row, or a duplicate-key error, means that the row has
+//! changed since: roll back and report both images. After each statement, [`UndoStatement::verify`]
+//! must count one row, which proves that the row was restored byte for byte.
 //!
-//! A table without primary key, with triggers or with foreign keys that change other tables cannot be
-//! undone from a binlog and is refused: cascades are not logged (MariaDB) or in an order that cannot be
-//! reversed (MySQL from 9.6), and an undo would fire the triggers again.
+//! Tables with no primary key, with triggers or with cascading foreign keys are rejected. An undo
+//! would fire the triggers again, and cascades are either not logged (MariaDB) or logged in an
+//! order that cannot be reversed (MySQL 9.6 and later).
 
 pub mod definition;
 mod expression;
@@ -23,9 +23,9 @@ use thiserror::Error;
 pub use definition::{ColumnDefinition, Generated, TableDefinition};
 pub use sql_type::SqlType;
 
-/// Settings of a session that runs undo statements. Not strict, and with these modes: what is in a
-/// table may not be what today's modes let in (`0000-00-00`, `2026-02-31`, an ENUM's empty value), and
-/// 0 is a value of an AUTO_INCREMENT column here. Timestamps are written and compared in UTC.
+/// Session settings for undo statements. Strict mode is off because stored values may be invalid
+/// under the current SQL mode (`0000-00-00`, `2026-02-31`, an ENUM's empty value). 0 is a real
+/// value in AUTO_INCREMENT columns. Timestamps are written and compared in UTC.
 pub const SESSION: [&str; 4] = [
     "SET NAMES utf8mb4",
     "SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'",
@@ -33,115 +33,115 @@ pub const SESSION: [&str; 4] = [
     "SET SESSION sql_safe_updates = 0, foreign_key_checks = 1, unique_checks = 1",
 ];
 
-/// One step of an undo.
+/// The statement that undoes one row change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UndoStatement {
-    /// The change that it undoes, by its place in the transaction.
+    /// The index of the undone change within the transaction.
     pub change: usize,
-    /// What was done to the row and is undone.
+    /// The type of the original change.
     pub kind: ChangeKind,
-    /// Must affect exactly one row.
+    /// The compensating statement. It must affect exactly one row.
     pub sql: String,
-    /// Must give one row with the number 1 afterwards: counts rows that are what the row was before the
-    /// transaction. Not there for an insert: its row is gone.
+    /// A query that counts rows equal to the before image, and must return 1 after `sql`. `None`
+    /// when undoing an insert.
     pub verify: Option<String>,
 }
 
-/// Why a transaction cannot be undone. Nothing was done then.
+/// Why a transaction cannot be undone. No statement has been run.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum UndoError {
-    /// The caller has no definition of a table.
-    #[error("{table}: there is no such table any more")]
+    /// The caller has no definition for the table.
+    #[error("{table}: no such table")]
     NoDefinition {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
     },
-    /// Without primary key no row can be told from others.
+    /// The table has no primary key, so its rows cannot be identified.
     #[error("{table} has no primary key")]
     NoPrimaryKey {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
     },
-    /// Only InnoDB rolls back.
-    #[error("{table} is of engine {engine}, not InnoDB")]
+    /// The table is not InnoDB, so its changes cannot be rolled back.
+    #[error("{table} uses storage engine {engine}, not InnoDB")]
     Engine {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// The engine.
+        /// The table's storage engine.
         engine: String,
     },
-    /// An undo would itself be kept as history.
-    #[error("{table} keeps old versions of its rows (WITH SYSTEM VERSIONING)")]
+    /// The table is system-versioned, so the undo itself would be kept as history.
+    #[error("{table} stores historical row versions (WITH SYSTEM VERSIONING)")]
     SystemVersioned {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
     },
-    /// An undo would fire them again.
+    /// The table has triggers, which an undo would fire again.
     #[error("{table} has triggers: {triggers}")]
     Triggers {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// Their names.
+        /// The trigger names, separated by commas.
         triggers: String,
     },
-    /// What a foreign key changes in other tables is not in the binlog.
-    #[error("{table} has foreign keys to it that change other tables: {constraints}")]
+    /// Foreign keys cascade to other tables, and cascaded changes are not in the binlog.
+    #[error("{table} is referenced by cascading foreign keys: {constraints}")]
     Cascades {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// `constraint of database.table`, separated by commas.
+        /// The foreign keys, as `constraint of database.table`, separated by commas.
         constraints: String,
     },
-    /// A type that is not known.
-    #[error("column {column} of {table} has type {kind}, whose values cannot be undone")]
+    /// A column has an unsupported type.
+    #[error("column {column} of {table} has unsupported type {kind}")]
     UnsupportedType {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// The column.
+        /// The column name.
         column: String,
-        /// Its type.
+        /// The column type, as in `information_schema`.
         kind: String,
     },
-    /// The definition is not the one that the rows were logged with.
-    #[error("{table} was altered since: {difference}")]
+    /// The definition differs from the one in effect when the rows were logged.
+    #[error("{table} was altered after its rows were logged: {difference}")]
     Altered {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// What differs.
+        /// A description of the difference.
         difference: String,
     },
-    /// An image lacks a column.
-    #[error("column {column} of {table} is not in the row's image: set binlog_row_image=FULL")]
+    /// A row image lacks a column.
+    #[error("column {column} of {table} is missing from the row image: set binlog_row_image=FULL")]
     PartialImage {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// The column.
+        /// The column name.
         column: String,
     },
-    /// A value does not fit its column's type, or is JSON with a part that no function can make.
-    #[error("column {column} of {table}: the value cannot be written as SQL")]
+    /// A value does not match its column's type, or is JSON that no SQL function can produce.
+    #[error("column {column} of {table}: the value cannot be expressed in SQL")]
     Value {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// The column.
+        /// The column name.
         column: String,
     },
-    /// A statement would be larger than the server takes.
-    #[error("{table}: a row that needs a statement of {length} bytes, more than {limit}")]
+    /// A statement would exceed the server's size limit.
+    #[error("{table}: a row needs a {length}-byte statement; the limit is {limit} bytes")]
     TooLarge {
-        /// `database.table`.
+        /// The table, as `database.table`.
         table: String,
-        /// The statement's bytes.
+        /// The statement size in bytes.
         length: usize,
-        /// The limit.
+        /// The maximum statement size in bytes.
         limit: usize,
     },
 }
 
-/// The statements that undo these changes, in the order in which they are to be run.
+/// Builds the statements that undo `changes`, in execution order.
 ///
-/// `definition` gives the definition of a table of the changes. `statement_max` is the server's
-/// `max_allowed_packet`, less what the caller adds.
+/// `definition` looks up a table by database and name. `statement_max` is the server's
+/// `max_allowed_packet` minus the caller's overhead, in bytes.
 pub fn plan<'a>(
     changes: &[RowChange],
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
@@ -162,23 +162,23 @@ pub fn plan<'a>(
     Ok(statements)
 }
 
-/// What is known of the row of a change, for people, and how to ask what it is now.
+/// A human-readable description of a changed row, and a query that reads its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// `database.table`.
+    /// The table, as `database.table`.
     pub table: String,
-    /// Its primary key as a condition, the one that it had last.
+    /// The row's latest primary key, formatted as a condition.
     pub key: String,
-    /// As the transaction left it; `None` when it deleted the row.
+    /// The row as the transaction left it; `None` if the transaction deleted it.
     pub expected: Option<String>,
-    /// Reads the row with that key: at most one row, whose values are those of `columns`.
+    /// A query that selects `columns` by that key. It returns at most one row.
     pub sql: String,
-    /// Names of the columns.
+    /// The names of the selected columns.
     pub columns: Vec<String>,
 }
 
 impl Subject {
-    /// A row that [`Subject::sql`] gave, as text in the form of `expected`.
+    /// Formats a row returned by [`Subject::sql`] in the same way as `expected`.
     pub fn describe(&self, row: &[Option<bytes::Bytes>]) -> String {
         let text = |value: &Option<bytes::Bytes>| match value {
             Some(value) => String::from_utf8_lossy(value).into_owned(),
@@ -189,10 +189,10 @@ impl Subject {
     }
 }
 
-/// The row of a change.
+/// Describes the row that `change` affected.
 ///
 /// # Errors
-/// As [`plan`].
+/// See [`plan`].
 pub fn subject<'a>(
     change: &RowChange,
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
@@ -200,12 +200,12 @@ pub fn subject<'a>(
     plan::Tables::new(definition).of(&change.table)?.subject(change)
 }
 
-/// The statements that put back every row of these changes as it was before, whatever it is now. They
-/// overwrite what others have written since: for somebody who has looked at both. Each may affect
-/// any number of rows; a duplicate key is another row that has taken a unique value.
+/// Builds statements that restore every row's before image unconditionally. They overwrite later
+/// changes, so an operator must compare both versions first. Each may affect any number of rows. A
+/// duplicate-key error means that another row has taken a unique value.
 ///
 /// # Errors
-/// As [`plan`].
+/// See [`plan`].
 pub fn overwrite<'a>(
     changes: &[RowChange],
     definition: &dyn Fn(&str, &str) -> Option<&'a TableDefinition>,

@@ -1,4 +1,4 @@
-//! Values of columns, owned by this crate, and their decoding from row images.
+//! Owned column values, and their decoding from row images.
 
 mod compressed;
 mod decimal;
@@ -17,46 +17,46 @@ pub use temporal::{Date, DateTime, Time, Timestamp};
 pub enum Value {
     /// NULL.
     Null,
-    /// An integer of a signed column, or of one whose table map does not tell the sign.
+    /// A signed integer, or an integer whose signedness is not in the table map.
     Int(i64),
-    /// An integer of an unsigned column.
+    /// An unsigned integer.
     UInt(u64),
-    /// Single precision.
+    /// A `FLOAT`.
     Float(f32),
-    /// Double precision.
+    /// A `DOUBLE`.
     Double(f64),
-    /// A decimal with all digits of its scale.
+    /// A `DECIMAL`, with all digits of its scale.
     Decimal(Decimal),
     /// The bits of a `BIT` column as a number.
     Bit(u64),
-    /// A year; 0 is `0000`.
+    /// A `YEAR`; 0 is `0000`.
     Year(u16),
-    /// A date.
+    /// A `DATE`.
     Date(Date),
-    /// A span of time.
+    /// A `TIME`.
     Time(Time),
-    /// A date and time without zone.
+    /// A `DATETIME`.
     DateTime(DateTime),
-    /// A moment.
+    /// A `TIMESTAMP`.
     Timestamp(Timestamp),
-    /// Texts in their column's character set, binary strings, geometries, vectors, and MariaDB's UUID,
-    /// INET4 and INET6 in storage order.
+    /// A string in its column's character set, a binary string, a spatial or vector value, or a
+    /// MariaDB UUID, INET4 or INET6 in storage byte order.
     Bytes(Bytes),
-    /// The place of an `ENUM`'s label, from 1; 0 is the empty value of a failed write.
+    /// The 1-based index of an `ENUM` member; 0 is the empty-string error value.
     Enum(u16),
-    /// The labels of a `SET` as bits, the first label lowest.
+    /// A `SET` as a bitmask; the first member is the lowest bit.
     Set(u64),
-    /// MySQL's binary JSON; [`crate::json`] reads it.
+    /// MySQL's binary JSON, which [`crate::json`] decodes.
     Json(Bytes),
 }
 
 impl Value {
-    /// Whether it is NULL.
+    /// Whether the value is NULL.
     pub fn is_null(&self) -> bool {
         matches!(self, Self::Null)
     }
 
-    /// Gives a hasher what is equal exactly for [identical](Self::is_identical) values.
+    /// Hashes the value consistently with [`Self::is_identical`].
     pub fn hash_bits(&self, hasher: &mut impl Hasher) {
         std::mem::discriminant(self).hash(hasher);
         match self {
@@ -75,7 +75,7 @@ impl Value {
         }
     }
 
-    /// Whether both are the same value bit by bit: minus zero is not zero, and a NaN is itself.
+    /// Whether the values are bitwise equal: -0 differs from 0, and a NaN equals itself.
     pub fn is_identical(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Float(a), Self::Float(b)) => a.to_bits() == b.to_bits(),

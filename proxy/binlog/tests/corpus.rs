@@ -1,5 +1,5 @@
-//! Every fuzz entry runs its corpus, mutations of it and random bytes. The corpus of streams holds what
-//! real servers logged; `UPDATE_CORPUS=1` writes the parts that this test makes itself.
+//! Runs every fuzz target on its corpus, on mutations of it and on random bytes. The stream corpus
+//! holds real binlogs; `UPDATE_CORPUS=1` regenerates the synthetic inputs.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 

@@ -1,5 +1,5 @@
-//! What real servers logged (the corpus of streams: MariaDB 10.11 with and without compressed events, MySQL
-//! 9.7 with tagged transaction ids and with compressed transactions) is decoded to the same changes.
+//! Checks that real binlogs decode to the same changes: MariaDB 10.11 with and without compressed
+//! events, and MySQL 9.7 with tagged GTIDs and with compressed transactions.
 
 use bytes::Bytes;
 use shardline_binlog::control::Checksum;
@@ -9,7 +9,7 @@ use shardline_binlog::rows::Row;
 use shardline_binlog::transaction::{Limits, Progress, TransactionId};
 use shardline_binlog::{Collector, Decoder, Family, Transaction, Value};
 
-/// The first transaction that inserts the row of this name, with at most so many bytes.
+/// Counts the changes of the first transaction that inserts the row `name`; 0 if none does.
 fn find(file: &'static [u8], name: &'static str, bytes_max: usize) -> Result<usize, String> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
@@ -44,7 +44,7 @@ fn one_transaction_is_found_by_a_row_of_it() {
     }
 }
 
-/// The transactions of a file without its first four bytes.
+/// Decodes all transactions of a binlog file whose 4-byte magic number has been removed.
 fn transactions(file: &'static [u8]) -> Vec<Transaction> {
     let mut rest = Bytes::from_static(file);
     let mut decoder = Decoder::new(Checksum::None);
@@ -80,7 +80,7 @@ fn shown(value: &Value, family: Family) -> String {
         Value::Enum(number) => format!("e{number}"),
         Value::Set(bits) => format!("s{bits:b}"),
         Value::Json(bytes) => Json::decode(bytes).expect("JSON").to_string(),
-        // Both families' JSON is shown alike.
+        // Format MariaDB's JSON the same way as MySQL's.
         Value::Bytes(bytes) if family == Family::Mariadb && bytes.first() == Some(&b'{') => {
             String::from_utf8_lossy(bytes).into_owned()
         }

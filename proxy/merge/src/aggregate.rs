@@ -1,4 +1,4 @@
-//! Partial aggregates of the shards become whole ones.
+//! Combines the shards' partial aggregates into final values.
 
 use crate::{
     MergeError,
@@ -14,10 +14,10 @@ use crate::{
 use shardline_router::plan::{AggregateColumn, BitFold, Dispersion, MergeFunction};
 use std::cmp::Ordering;
 
-/// An [`AggregateColumn`] with the columns' places.
+/// An [`AggregateColumn`] with its column references resolved to indexes.
 #[derive(Clone, Debug)]
 pub(crate) struct Aggregate {
-    /// The column that is filled.
+    /// Index of the output column.
     pub column: usize,
     function: Function,
 }
@@ -44,7 +44,7 @@ enum Function {
         variance: usize,
     },
     Concatenation(Concatenation),
-    /// Of values that are new in the set of this number.
+    /// Counts the values that are new in the value set with index `set`.
     CountDistinct {
         set: usize,
     },
@@ -58,7 +58,7 @@ enum Function {
     },
 }
 
-/// What is known of one aggregate of one group so far.
+/// The accumulator of one aggregate for one group.
 #[derive(Clone, Debug)]
 pub(crate) enum State {
     Count(i128),
@@ -70,7 +70,7 @@ pub(crate) enum State {
     Texts(Texts),
 }
 
-/// A sum of what was not NULL.
+/// A sum of non-NULL values.
 #[derive(Clone, Debug)]
 pub(crate) enum Total {
     Exact(ExactSum),
@@ -78,7 +78,7 @@ pub(crate) enum Total {
 }
 
 impl Aggregate {
-    /// `sets` gets the values that DISTINCT ones need.
+    /// Resolves an aggregate, registering the value set of a DISTINCT aggregate in `sets`.
     pub(crate) fn new(
         layout: &Layout,
         aggregate: &AggregateColumn,
@@ -137,8 +137,8 @@ impl Aggregate {
         }
     }
 
-    /// Add a shard's row to `state`, whose values are `new` in their sets; returns how many
-    /// bytes more are kept.
+    /// Adds a shard's row to `state` and returns the additional bytes retained. `new` says, for
+    /// each value set, whether the row's value is new.
     pub(crate) fn add(
         &self,
         layout: &Layout,
@@ -209,13 +209,13 @@ impl Aggregate {
                     return function.add(layout, texts, row);
                 }
             }
-            // `start` makes the state that belongs to the function.
-            _ => debug_assert!(false, "the state is not the function's"),
+            // `start` always creates the state that matches the function.
+            _ => debug_assert!(false, "the state does not match the aggregate function"),
         }
         Ok(0)
     }
 
-    /// The bytes of the whole aggregate, as the column's type has them; None is NULL.
+    /// Returns the final value, encoded for the column's type; `None` is NULL.
     pub(crate) fn finish(
         &self,
         layout: &Layout,
@@ -325,7 +325,7 @@ pub(super) fn integer(
     parsed.map(Some).ok_or(MergeError::Value { column })
 }
 
-/// The bytes of an integer in `column`.
+/// Encodes an integer for `column`.
 fn number(layout: &Layout, column: usize, value: i128) -> Result<Vec<u8>, MergeError> {
     let in_range = match layout.columns[column].domain {
         Domain::Integer { unsigned: true } => u64::try_from(value).is_ok(),
@@ -349,7 +349,7 @@ fn number(layout: &Layout, column: usize, value: i128) -> Result<Vec<u8>, MergeE
     }
 }
 
-/// The bytes of a double in `column`.
+/// Encodes a double for `column`.
 fn double(layout: &Layout, column: usize, value: f64) -> Vec<u8> {
     match layout.format {
         RowFormat::Binary => value.to_le_bytes().to_vec(),

@@ -1,4 +1,4 @@
-//! GROUP_CONCAT: the shards' texts of a group, put in order and joined.
+//! Merges GROUP_CONCAT: sorts and joins the strings that the shards return for a group.
 
 use crate::{
     MergeError, SORTED_BYTES,
@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_router::plan;
 
-/// A [`plan::Concatenation`] with the columns' places.
+/// A [`plan::Concatenation`] with its column references resolved to indexes.
 #[derive(Clone, Debug)]
 pub(crate) struct Concatenation {
     order_by: Vec<Comparison>,
@@ -19,7 +19,7 @@ pub(crate) struct Concatenation {
     length_max: usize,
 }
 
-/// The rows of a group that have a text.
+/// The rows of a group that have a non-NULL string, with their sort keys.
 pub(crate) type Texts = Vec<(Row, Key)>;
 
 impl Concatenation {
@@ -34,7 +34,7 @@ impl Concatenation {
         })
     }
 
-    /// Returns how many bytes more are kept.
+    /// Adds a row and returns the additional bytes retained.
     pub(crate) fn add(
         &self,
         layout: &Layout,
@@ -42,7 +42,7 @@ impl Concatenation {
         row: &Row,
     ) -> Result<usize, MergeError> {
         let key = key_of(&self.order_by, layout, row)?;
-        // MariaDB puts them among the other values.
+        // MariaDB sorts NULL keys among the other values here.
         if key.iter().any(|part| matches!(part, Part::Null)) {
             return Err(MergeError::NeedsServer);
         }
@@ -51,7 +51,7 @@ impl Concatenation {
         Ok(row.memory() + (texts.capacity() - room) * SORTED_BYTES)
     }
 
-    /// The whole of what they have in `column`; None is NULL.
+    /// Returns the joined values of `column`; `None` is NULL.
     pub(crate) fn finish(
         &self,
         layout: &Layout,

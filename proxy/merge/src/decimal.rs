@@ -5,14 +5,13 @@ use crate::MergeError;
 use bigdecimal::{BigDecimal, RoundingMode, num_bigint::BigInt, num_traits::Zero};
 use std::{cmp::Ordering, str::FromStr};
 
-/// The server computes in words of nine digits: a quotient loses what is right of its last
-/// word.
+/// The server computes in words of 9 digits, and truncates a quotient after its last word.
 const DIGITS_PER_WORD: u32 = 9;
-/// Words of a computed decimal at most. Sums and averages may have more digits than the 65
-/// of a column.
+/// Maximum number of words in a computed decimal. Sums and averages may exceed a column's limit of
+/// 65 digits.
 const WORDS_MAX: u64 = 9;
 
-/// A decimal's text in parts, without digits that do not count.
+/// A decimal's text split into parts, without insignificant zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Parts<'a> {
     /// Below zero; false for zero.
@@ -24,7 +23,7 @@ pub(crate) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// None when `text` is no decimal.
+    /// Splits `text`, or returns `None` if it is not a decimal.
     pub(crate) fn of(text: &'a [u8]) -> Option<Self> {
         let (negative, digits) = match text {
             [b'-', rest @ ..] => (true, rest),
@@ -80,16 +79,16 @@ pub(crate) fn parse(text: &[u8], column: usize) -> Result<BigDecimal, MergeError
         .ok_or(MergeError::Value { column })
 }
 
-/// Digits of a number that is added up as a machine number.
+/// Maximum length of a decimal that is summed as an `i128`.
 const SMALL_DIGITS_MAX: usize = 36;
 
-/// A sum of exact numbers: a machine number while it fits, which is nearly always.
+/// An exact sum. Uses an `i128` while the value fits, which is nearly always.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExactSum {
-    /// Times ten to the power of minus `scale`.
+    /// The unscaled sum: its value is `small * 10^-scale`.
     small: i128,
     scale: u32,
-    /// What did not fit.
+    /// The part of the sum that did not fit in `small`.
     large: Option<BigDecimal>,
 }
 
@@ -103,7 +102,7 @@ impl ExactSum {
         Ok(())
     }
 
-    /// Adds `value` times ten to the power of minus `scale`.
+    /// Adds `value * 10^-scale`.
     pub(crate) fn add(&mut self, value: i128, scale: u32) {
         if scale != self.scale {
             self.set_scale(scale);
@@ -126,15 +125,14 @@ impl ExactSum {
         *self.large.get_or_insert_with(BigDecimal::zero) += value;
     }
 
-    /// The sum.
+    /// Returns the sum.
     pub(crate) fn total(mut self) -> BigDecimal {
         self.set_scale(0);
         self.large.unwrap_or_else(BigDecimal::zero)
     }
 }
 
-/// A decimal's digits as a number, and how many of them are right of the point; None for
-/// one of many digits, and for what is none.
+/// Parses a decimal into its unscaled value and scale; `None` if it is too long or invalid.
 fn small(text: &[u8]) -> Option<(i128, u32)> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -166,10 +164,9 @@ pub(crate) fn print_sum(sum: &BigDecimal, scale: u8, column: usize) -> Result<St
     Ok(rounded.to_plain_string())
 }
 
-/// The text of `sum / count` with `scale` digits right of the point. As the server does:
-/// the quotient is cut after the word of nine digits that holds the last wanted one, and
-/// then rounded half away from zero. (So AVG of 0.00001, 0.00001 and 0 with scale 9 is
-/// 0.000006666.)
+/// Formats `sum / count` with `scale` fractional digits. Like the server, it truncates the quotient
+/// after the 9-digit word that holds the last required digit, then rounds half away from zero. So
+/// the AVG of 0.00001, 0.00001 and 0 at scale 9 is 0.000006666.
 pub(crate) fn print_average(
     sum: &BigDecimal,
     count: u64,

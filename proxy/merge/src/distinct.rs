@@ -1,5 +1,4 @@
-//! Values that were seen before: of rows for DISTINCT, of groups for their DISTINCT
-//! aggregates.
+//! Duplicate detection for SELECT DISTINCT and for DISTINCT aggregates.
 
 use crate::{
     Budget, MergeError,
@@ -12,12 +11,12 @@ use shardline_router::plan::SortColumn;
 use smallvec::SmallVec;
 use std::collections::HashSet;
 
-/// What an entry of a map or set takes beside a long key at the worst moment: while the table doubles, there are more than
-/// three places for each.
+/// Peak bytes per hash table entry, excluding a long key. While the table doubles, it has more than
+/// 3 slots per entry.
 pub(crate) const ENTRY_BYTES: usize = 128;
 
-/// Bytes that are equal exactly for values that compare equal. Those of one number or short
-/// text need no memory of their own.
+/// A byte encoding that is equal exactly when the values compare equal. One number or a short
+/// string is stored inline.
 pub(crate) type Identity = SmallVec<[u8; 24]>;
 
 /// The rows that DISTINCT has seen.
@@ -33,7 +32,7 @@ impl Distinct {
         Distinct { keys, seen: HashSet::default(), scratch: Vec::new() }
     }
 
-    /// Whether no equal row came before.
+    /// Records the row and returns whether no equal row came before.
     pub(crate) fn is_new(
         &mut self,
         layout: &Layout,
@@ -63,7 +62,7 @@ fn insert(
     Ok(true)
 }
 
-/// The values that DISTINCT aggregates have counted, of all groups.
+/// The values that DISTINCT aggregates have counted, for all groups.
 #[derive(Debug, Default)]
 pub(crate) struct ValueSets {
     sets: Vec<Set>,
@@ -80,7 +79,7 @@ struct Set {
 }
 
 impl ValueSets {
-    /// The number of the set of these columns' values.
+    /// Returns the index of the value set for these columns, creating it if needed.
     pub(crate) fn of(
         &mut self,
         layout: &Layout,
@@ -95,8 +94,8 @@ impl ValueSets {
         Ok(self.sets.len() - 1)
     }
 
-    /// Which sets of the group at `place` get a new value from `row`. Values of which one is
-    /// NULL do not count.
+    /// Adds `row` to the sets of the group at index `place`, and returns for each set whether the
+    /// value is new. Values that contain a NULL are ignored.
     pub(crate) fn add(
         &mut self,
         layout: &Layout,
@@ -123,7 +122,7 @@ impl ValueSets {
     }
 }
 
-/// Seven bits a byte, so that small numbers are short and none is the start of another.
+/// Appends a varint (7 bits per byte), which is short for small numbers and prefix-free.
 fn push_number(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push((number & 0x7f) as u8 | 0x80);

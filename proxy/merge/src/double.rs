@@ -1,17 +1,17 @@
-//! Doubles as the server prints them: the shortest digits that give the same value, or a
-//! fixed number of decimals where the column has them.
+//! Formats doubles as the server does: with the shortest digits that round-trip, or with the
+//! column's fixed number of decimals.
 
 use std::fmt::Write as _;
 
-/// `decimals` of a column definition that fixes no number of decimals.
+/// The `decimals` value of a column without a fixed number of decimals.
 pub const DECIMALS_NOT_FIXED: u8 = 31;
-/// Decimal points further right than this are written with an exponent, unless there
-/// are digits behind them.
+/// Values whose decimal point is further right than this use an exponent, unless they have
+/// fractional digits.
 const POINT_MAX: i32 = 15;
-/// Decimal points further left than this are written with an exponent.
+/// Values whose decimal point is further left than this use an exponent.
 const POINT_MIN: i32 = -14;
 
-/// Significant digits that a double has at most when it is written out exactly.
+/// Maximum number of significant digits in the exact decimal expansion of a double.
 const EXACT_DIGITS: usize = 767;
 
 /// Append `value` as the server would with a column of `decimals`.
@@ -20,7 +20,7 @@ pub(crate) fn print(out: &mut String, value: f64, decimals: u8) {
         let (shortest, decimals) = (value.to_string(), usize::from(decimals));
         let (whole, fraction) = shortest.split_once('.').unwrap_or((&shortest, ""));
         let point = if decimals > 0 { "." } else { "" };
-        // Writing to a String cannot fail. Zeros follow the shortest digits, not those of the exact value.
+        // Writing to a String cannot fail. Pad the shortest digits, not the exact ones, with zeros.
         let _ = match fraction.len() <= decimals {
             true => write!(out, "{whole}{point}{fraction:0<decimals$}"),
             false => write!(out, "{value:.decimals$}"),
@@ -63,12 +63,12 @@ pub(crate) fn print(out: &mut String, value: f64, decimals: u8) {
     }
 }
 
-/// Of two shortest texts that are equally far from the value, the server takes the one
-/// whose last digit is even, and `{:e}` the larger one: `mantissa`, or the one below it.
+/// Breaks a tie between two equally close shortest forms. The server picks the even last digit,
+/// `{:e}` the larger one. Returns `mantissa` or the one below it.
 fn even_on_tie(mantissa: &str, exponent: i32, value: f64) -> String {
     let (kept, last) = mantissa.split_at(mantissa.len() - 1);
     let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
-    // One digit more than the shortest text has: a tie shows as a five.
+    // With one more digit than the shortest form, a tie ends in 5.
     let longer = format!("{value:.digits$e}");
     let below = match last.as_bytes() {
         [digit @ (b'1' | b'3' | b'5' | b'7' | b'9')] => format!("{kept}{}", char::from(digit - 1)),
@@ -80,7 +80,7 @@ fn even_on_tie(mantissa: &str, exponent: i32, value: f64) -> String {
     if !tie {
         return mantissa.to_owned();
     }
-    // All digits that a double can have, to see that nothing follows the five.
+    // Print the exact expansion to check that only zeros follow the 5.
     let exact = format!("{value:.EXACT_DIGITS$e}");
     let nothing_follows = exact.split('e').next().is_some_and(|exact| {
         let five = below.len() + usize::from(!below.contains('.'));

@@ -1,4 +1,4 @@
-//! GROUP BY over the shards' groups.
+//! Merges the shards' partial GROUP BY results by hash aggregation.
 
 use crate::{
     Budget, MergeError, SORTED_BYTES,
@@ -16,19 +16,22 @@ use std::collections::HashMap;
 pub(crate) struct Groups {
     keys: Vec<Comparison>,
     aggregates: Vec<Aggregate>,
-    /// Visible columns that are no aggregates.
+    /// Indexes of the visible columns that are not aggregates.
     plain: Vec<usize>,
     sets: ValueSets,
     one_row: bool,
     places: HashMap<Identity, usize, foldhash::fast::RandomState>,
-    #[expect(clippy::vec_box, reason = "growing must not need the room of all groups twice")]
+    #[expect(
+        clippy::vec_box,
+        reason = "boxing avoids doubling the memory of all groups on growth"
+    )]
     groups: Vec<Box<Group>>,
     scratch: Vec<u8>,
 }
 
 #[derive(Debug)]
 struct Group {
-    /// The row that gives what is no aggregate.
+    /// The row that supplies the non-aggregate columns.
     row: Row,
     states: Box<[State]>,
 }
@@ -82,8 +85,8 @@ impl Groups {
         for (aggregate, state) in self.aggregates.iter().zip(&mut group.states) {
             budget.keep_bytes(aggregate.add(layout, state, &row, new)?)?;
         }
-        // Without GROUP BY a shard without rows sends NULL for a plain column: any
-        // other shard's value is the better one.
+        // Without GROUP BY, a shard with no rows returns NULL for non-aggregate columns. Prefer any
+        // other shard's values.
         let all_null = |row: &Row| self.plain.iter().all(|column| row.field(*column).is_none());
         if self.keys.is_empty() && all_null(&group.row) && !all_null(&row) {
             group.row = row.detached();
@@ -91,7 +94,7 @@ impl Groups {
         Ok(())
     }
 
-    /// The whole groups as rows with all columns.
+    /// Returns the final groups as rows, including hidden columns.
     pub(crate) fn finish(mut self, layout: &Layout) -> Result<Vec<Row>, MergeError> {
         if self.one_row && self.groups.is_empty() {
             let nothing = encode(layout, std::iter::repeat_n(None, layout.columns.len()));

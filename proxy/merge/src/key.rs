@@ -1,4 +1,4 @@
-//! Values as they compare: keys of ORDER BY, GROUP BY and DISTINCT, in MySQL's order.
+//! Comparison keys for ORDER BY, GROUP BY and DISTINCT, in MySQL's sort order.
 
 use crate::{
     MergeError,
@@ -11,7 +11,7 @@ use shardline_wire::value::Layout as ValueLayout;
 use smallvec::SmallVec;
 use std::cmp::Ordering;
 
-/// A [`SortColumn`] with the columns' places.
+/// A [`SortColumn`] with its column references resolved to indexes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Comparison {
     value: usize,
@@ -41,7 +41,7 @@ impl Comparison {
         if layout.columns[value].is_json {
             return Err(MergeError::NeedsServer);
         }
-        // Some functions of times weigh as their text, which sorts otherwise than they do.
+        // Some temporal functions get the weight of their text, which sorts differently.
         let is_text = layout.columns[value].domain == Domain::Bytes;
         Ok(Comparison {
             value,
@@ -56,7 +56,7 @@ impl Comparison {
         Ok(Comparison { descending: key.descending, ..column })
     }
 
-    /// The value of `row` that this compares.
+    /// Extracts the comparable value from `row`.
     pub(crate) fn part(&self, layout: &Layout, row: &Row) -> Result<Part, MergeError> {
         if let Some(weight) = self.weight.and_then(|weight| row.field(weight)) {
             let pad = self.pad.and_then(|pad| row.field(pad));
@@ -115,7 +115,7 @@ pub(crate) fn compare(
     Ordering::Equal
 }
 
-/// The order of two values; NULL is first.
+/// Compares two values; NULL sorts first.
 pub(crate) fn compare_parts(one: (&Row, &Part), other: (&Row, &Part)) -> Ordering {
     match (one.1, other.1) {
         (Part::Null, Part::Null) => Ordering::Equal,
@@ -135,8 +135,8 @@ pub(crate) fn compare_parts(one: (&Row, &Part), other: (&Row, &Part)) -> Orderin
                 pad,
             )
         }
-        // NULL is before everything; the other kinds never meet in one column, but an
-        // order must be total whatever a server sends.
+        // NULL sorts first. Other kinds never mix in one column, but the order must be total
+        // whatever a server sends.
         (left, right) => rank(left).cmp(&rank(right)),
     }
 }
@@ -152,7 +152,7 @@ fn rank(part: &Part) -> u8 {
     }
 }
 
-/// Compares weights as if the shorter one went on with `pad` for ever.
+/// Compares weights as if the shorter one were extended with `pad` indefinitely.
 fn compare_padded(left: &[u8], right: &[u8], pad: &[u8]) -> Ordering {
     let common = left.len().min(right.len());
     let order = left[..common].cmp(&right[..common]);
@@ -206,7 +206,7 @@ fn push_counted(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Digits that certainly fit into 64 bits.
+/// Number of decimal digits that always fit in an `i64`.
 const SHORT_DIGITS_MAX: usize = 18;
 
 pub(crate) fn integer_of_text(text: &[u8]) -> Option<i128> {
@@ -237,7 +237,7 @@ pub(crate) fn integer_of_bytes(bytes: &[u8], unsigned: bool) -> Option<i128> {
     Some(i128::from_le_bytes(all))
 }
 
-/// The number of a FLOAT or DOUBLE; both zeros are one.
+/// Decodes a FLOAT or DOUBLE, normalizing -0.0 to 0.0.
 pub(crate) fn double_of(value: &[u8], wire: ValueLayout, format: RowFormat) -> Option<f64> {
     let number = match (format, wire) {
         (RowFormat::Text, _) => std::str::from_utf8(value).ok()?.parse().ok()?,
@@ -256,7 +256,7 @@ fn bit_of(bytes: &[u8]) -> Option<i128> {
     Some(bytes.iter().fold(0, |number, byte| number << 8 | i128::from(*byte)))
 }
 
-/// `YYYY-MM-DD[ hh:mm:ss[.ffffff]]` as a number in the same order.
+/// Converts `YYYY-MM-DD[ hh:mm:ss[.ffffff]]` to an integer with the same sort order.
 fn date_of_text(text: &[u8]) -> Option<i128> {
     let (date, time) = match text.iter().position(|byte| matches!(byte, b' ' | b'T')) {
         Some(space) => (&text[..space], Some(&text[space + 1..])),

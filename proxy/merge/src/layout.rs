@@ -1,5 +1,4 @@
-//! What the rows of a scatter look like: their protocol, and for each column how its
-//! values travel and how they compare.
+//! The layout of a scatter's rows: their protocol, and each column's wire format and comparison.
 
 use crate::MergeError;
 use shardline_router::plan::ColumnRef;
@@ -8,7 +7,7 @@ use shardline_wire::{
     value::{ColumnType, Layout as ValueLayout},
 };
 
-/// The protocol of the rows, in and out.
+/// The protocol of a merge's input and output rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowFormat {
     /// Rows of COM_QUERY.
@@ -17,12 +16,12 @@ pub enum RowFormat {
     Binary,
 }
 
-/// How values compare and add up.
+/// How a column's values are compared and summed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Domain {
     /// Integers and years.
     Integer {
-        /// The sign bit counts.
+        /// Whether the column is UNSIGNED.
         unsigned: bool,
     },
     /// FLOAT: compared as printed in the text protocol (six digits).
@@ -47,11 +46,11 @@ pub(crate) struct Column {
     pub(crate) domain: Domain,
     pub wire: ValueLayout,
     pub decimals: u8,
-    /// MySQL compares them by what they mean, and not by their weights.
+    /// Whether the column is JSON, which MySQL compares by value and not by weight.
     pub(crate) is_json: bool,
 }
 
-/// All columns.
+/// The format and columns of the shards' results.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub format: RowFormat,

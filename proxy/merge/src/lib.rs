@@ -1,9 +1,8 @@
-//! Puts the rows of several shards together: order, offset and limit, grouping,
-//! distinct. Pure and synchronous: rows go in, rows come out, and whoever drives it is
-//! told from which shard the next row must come, so that nothing is read ahead.
+//! Merges rows from several shards: ORDER BY, OFFSET and LIMIT, grouping and DISTINCT. Synchronous
+//! and free of I/O; the caller is told which shard to read next, so nothing is read ahead.
 //!
-//! Known limit: in the text protocol a FLOAT has the six digits that the server prints;
-//! two floats that differ further right are one to DISTINCT and GROUP BY.
+//! Known limit: in the text protocol a FLOAT has only the 6 digits that the server prints, so
+//! DISTINCT and GROUP BY treat floats that differ beyond them as equal.
 
 mod aggregate;
 mod concatenation;
@@ -28,27 +27,27 @@ use shardline_router::plan::ColumnRef;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What a merge may keep in memory. Ordered and plain merges keep one row of each shard;
-/// grouping and DISTINCT keep what they have seen.
+/// Memory limits of one merge. Ordered and plain merges keep one row per shard; grouping and
+/// DISTINCT keep every group or key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MergeLimits {
-    /// Rows or groups at most.
+    /// Maximum number of rows or groups.
     pub rows_max: usize,
-    /// Bytes at most.
+    /// Maximum number of bytes.
     pub bytes_max: usize,
 }
 
-/// All merges together may keep as much as so many of the largest.
+/// The shared memory budget, as a multiple of one merge's limit.
 const FULL_MERGES: usize = 4;
-/// A merge that keeps less takes no room.
+/// Bytes per permit. A merge that keeps less uses none of the shared budget.
 const PERMIT_BYTES: usize = 1 << 20;
 
-/// The memory of all merges of a process. Nobody waits for it: those that have a part would wait for each other.
+/// The memory budget shared by all merges. Merges never wait for it, since they could deadlock.
 #[derive(Debug)]
 pub struct Room(Arc<Semaphore>);
 
 impl Room {
-    /// That of merges of which each may keep so many bytes.
+    /// Creates the budget for merges that may each keep `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Self {
         Room(Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES * FULL_MERGES)))
     }
@@ -62,90 +61,94 @@ impl Room {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MergeError {
     /// More rows or groups must be kept than the limit allows.
-    #[error("merging the shards' rows needs more than {limit} rows in the proxy's memory")]
+    #[error("merging the shards' results exceeds the proxy's limit of {limit} rows in memory")]
     TooManyRows {
         /// `MergeLimits::rows_max`.
         limit: usize,
     },
     /// More bytes must be kept than the limit allows.
-    #[error("merging the shards' rows needs more than {limit} bytes of the proxy's memory")]
+    #[error("merging the shards' results exceeds the proxy's memory limit of {limit} bytes")]
     TooManyBytes {
         /// `MergeLimits::bytes_max`.
         limit: usize,
     },
-    /// Other statements have taken the [`Room`].
+    /// Other statements have exhausted the shared [`Room`].
     #[error(
-        "the statements that merge rows at this moment need more than {FULL_MERGES} times what one may have"
+        "concurrent merges need more than {FULL_MERGES} times the memory limit of one statement"
     )]
     NoRoom,
-    /// A text has to be cut or is ordered by NULL, JSON is compared, or a double overflows: what becomes of that is a server's matter.
-    #[error("these values cannot be merged")]
+    /// Only a server can compute the result: GROUP_CONCAT is truncated or ordered by NULL, JSON is
+    /// compared, or a double overflows.
+    #[error("the proxy cannot merge these values")]
     NeedsServer,
     /// A SUM has more than the 65 digits of a DECIMAL, or a COUNT more than 64 bits.
-    #[error("the total of result column {column} is out of range")]
+    #[error("the aggregate in result column {column} is out of range")]
     OutOfRange {
         /// Index of the column.
         column: usize,
     },
-    /// A shard's row is not one of its result's columns.
-    #[error("a shard sent a row that does not fit its columns")]
+    /// A shard's row does not match its column definitions.
+    #[error("a shard returned a row that does not match its column definitions")]
     Row,
-    /// A shard's value is not one of its column's type.
-    #[error("a shard sent a value that does not fit the type of column {column}")]
+    /// A shard's value is invalid for its column's type.
+    #[error("a shard returned a value that is invalid for the type of column {column}")]
     Value {
         /// Index of the column.
         column: usize,
     },
     /// The shards' results have different columns.
-    #[error("shard result {source_index} has other columns than the first: their tables differ")]
+    #[error(
+        "shard result {source_index} has different columns from the first; the table definitions \
+         differ"
+    )]
     ColumnsDiffer {
-        /// Which of the sources.
+        /// Index of the source.
         source_index: usize,
     },
     /// A shard's result has fewer columns than the plan hides.
-    #[error("a shard sent {columns} columns, of which {hidden} are hidden")]
+    #[error("a shard returned too few columns: {columns}, with {hidden} expected to be hidden")]
     TooFewColumns {
-        /// How many came.
+        /// Number of columns received.
         columns: usize,
-        /// How many the plan hides.
+        /// Number of columns that the plan hides.
         hidden: usize,
     },
     /// The plan names a column that the results do not have.
-    #[error("the plan names a column that the results do not have: {column:?}")]
+    #[error("the plan refers to a column that is missing from the results: {column:?}")]
     NoSuchColumn {
-        /// As the plan names it.
+        /// The plan's reference to the column.
         column: ColumnRef,
     },
     /// A shard's rows are not in the order of the plan.
-    #[error("shard result {source_index} is not in the order of the statement")]
+    #[error("shard result {source_index} is not sorted in the statement's order")]
     NotSorted {
-        /// Which of the sources.
+        /// Index of the source.
         source_index: usize,
     },
-    /// The caller gave a row of a source whose columns are not known or which has ended.
-    #[error("a row came from shard result {source_index} outside its result")]
+    /// The caller pushed a row before its source's columns or after its end.
+    #[error("shard result {source_index} has a row before its columns or after its end")]
     OutOfTurn {
-        /// Which of the sources.
+        /// Index of the source.
         source_index: usize,
     },
-    /// A column of this type cannot be added up.
-    #[error("result column {column} has a type that cannot be added up")]
+    /// A column of this type cannot be summed.
+    #[error("result column {column} has a type that cannot be summed")]
     NotANumber {
         /// Index of the column.
         column: usize,
     },
 }
 
-/// What a row takes while it is put in order, beside what it took to collect it.
+/// Additional bytes per row during sorting.
 const SORTED_BYTES: usize = size_of::<(row::Row, key::Key)>();
 
-/// Counts what a merge keeps.
+/// Tracks a merge's memory use against its limits.
 #[derive(Debug)]
 pub(crate) struct Budget {
     limits: MergeLimits,
     rows: usize,
     bytes: usize,
-    /// Its part of a [`Room`].
+    /// The permits held from the shared [`Room`].
     share: Option<OwnedSemaphorePermit>,
 }
 
@@ -154,7 +157,7 @@ impl Budget {
         Budget { limits, rows: 0, bytes: 0, share: None }
     }
 
-    /// One more row, group or key of `bytes`.
+    /// Accounts for one more row, group or key of `bytes` bytes.
     pub(crate) fn keep_row(&mut self, bytes: usize) -> Result<(), MergeError> {
         self.rows += 1;
         if self.rows > self.limits.rows_max {
@@ -163,7 +166,7 @@ impl Budget {
         self.keep_bytes(bytes)
     }
 
-    /// More bytes.
+    /// Accounts for additional bytes.
     pub(crate) fn keep_bytes(&mut self, bytes: usize) -> Result<(), MergeError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.bytes > self.limits.bytes_max {

@@ -1,5 +1,5 @@
-//! The merge of one statement's results, step by step: [`Merger::step`] gives the next
-//! row or says from which shard a row must come first.
+//! A pull-based merge of one statement's results. [`Merger::step`] returns the next row, or the
+//! shard from which it needs a row first.
 
 use crate::{
     Budget, MergeError, MergeLimits, SORTED_BYTES,
@@ -15,23 +15,23 @@ use shardline_router::plan::Merge;
 use shardline_wire::column::ColumnDefinition;
 use std::collections::VecDeque;
 
-/// What comes next.
+/// The result of [`Merger::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// A row for the client: the payload of its packet.
     Row(Bytes),
-    /// A row or the end of a shard is needed first.
+    /// A row or the end of a shard's result is needed first.
     Need(Wanted),
-    /// There are no more rows. Shards that have not ended are not needed any more.
+    /// There are no more rows. Unfinished shards are not needed.
     Done,
 }
 
 /// Which shard's row is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// This one's. Rows of others may be given too; they are kept until they are needed.
+    /// The source with this index. Rows pushed for other sources are buffered until needed.
     Source(usize),
-    /// Any that has not ended.
+    /// Any source that has not ended.
     Any,
 }
 
@@ -43,18 +43,18 @@ struct Source {
     ended: bool,
 }
 
-/// What happens to the rows.
+/// The merge strategy and its state.
 #[derive(Debug)]
 enum Stage {
-    /// Nothing is known of the columns yet.
+    /// No column definitions have arrived yet.
     Start,
-    /// Rows go through as they come, without doubles if so wished.
+    /// Rows pass through as they arrive, optionally without duplicates.
     Pass(Option<Distinct>),
     /// Sorted rows are merged.
     Ordered(Ordered),
-    /// Everything must be read first.
+    /// All rows must be read before any is returned.
     Collect(Box<Collect>),
-    /// What was collected is given out.
+    /// The collected rows are being returned.
     GiveOut(std::vec::IntoIter<Bytes>),
 }
 
@@ -96,17 +96,17 @@ impl Merger {
         }
     }
 
-    /// The same within what all merges may keep together.
+    /// Makes the merge draw from the memory budget shared by all merges.
     #[must_use]
     pub fn within(mut self, room: &crate::Room) -> Self {
         self.budget.share = room.share();
         self
     }
 
-    /// The column definitions of a source; they come before its rows.
+    /// Sets a source's column definitions, which must precede its rows.
     ///
     /// # Errors
-    /// When they do not fit the plan or those of the first source.
+    /// The columns do not match the plan or those of the first source.
     pub fn columns(
         &mut self,
         source: usize,
@@ -133,16 +133,16 @@ impl Merger {
         self.plan.depends_on_order()
     }
 
-    /// The client's columns, once any source's are known.
+    /// Returns the client-visible columns, or `None` until a source's columns are known.
     pub fn visible_columns(&self) -> Option<&[ColumnDefinition]> {
         self.definitions.as_deref()
     }
 
-    /// A row of a source: the payload of its packet. The driver bounds how many rows it
-    /// gives before it calls [`Merger::step`] again.
+    /// Adds a row (a packet payload) from a source. The caller limits how many rows it pushes
+    /// before it calls [`Merger::step`] again.
     ///
     /// # Errors
-    /// When the source has ended or its columns did not come.
+    /// The source has ended, or its columns have not been set.
     pub fn push(&mut self, source: usize, row: Bytes) -> Result<(), MergeError> {
         let place = self.source(source)?;
         if place.ended || !place.has_columns {
@@ -152,19 +152,19 @@ impl Merger {
         Ok(())
     }
 
-    /// A source has no more rows.
+    /// Marks the end of a source's rows.
     ///
     /// # Errors
-    /// When there is no such source.
+    /// There is no such source.
     pub fn end(&mut self, source: usize) -> Result<(), MergeError> {
         self.source(source)?.ended = true;
         Ok(())
     }
 
-    /// The next row, or what is needed for it.
+    /// Returns the next row, or the input needed to produce it.
     ///
     /// # Errors
-    /// When rows cannot be read or do not fit into the limits; the merge is over then.
+    /// A row cannot be decoded or a limit is exceeded. The merge cannot continue.
     pub fn step(&mut self) -> Result<Step, MergeError> {
         while self.left > 0 {
             let step = self.next_row()?;
@@ -180,7 +180,7 @@ impl Merger {
         Ok(Step::Done)
     }
 
-    /// How many rows the plan's OFFSET has passed over.
+    /// Returns the number of rows that the plan's OFFSET has skipped.
     pub fn rows_passed(&self) -> u64 {
         self.plan.offset - self.skip
     }

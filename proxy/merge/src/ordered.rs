@@ -24,7 +24,7 @@ impl Head {
 }
 
 impl Ord for Head {
-    /// Reversed, as the heap gives the greatest; equal rows come in the sources' order.
+    /// Reversed, because the heap is a max-heap. Equal rows are returned in source order.
     fn cmp(&self, other: &Self) -> Ordering {
         other.order(self).then_with(|| other.source.cmp(&self.source))
     }
@@ -44,14 +44,14 @@ impl PartialEq for Head {
 
 impl Eq for Head {}
 
-/// The heap, and whose first row is missing.
+/// The heap, and the sources whose next row is needed.
 #[derive(Debug)]
 pub(crate) struct Ordered {
     comparisons: Arc<[Comparison]>,
     heap: BinaryHeap<Head>,
     /// Sources that are neither in the heap nor ended.
     missing: Vec<usize>,
-    /// The last row given out, to check the order of the one that follows it.
+    /// The last row returned, used to verify that its source is sorted.
     last: Option<(Row, Key, usize)>,
 }
 
@@ -75,7 +75,7 @@ impl Ordered {
         self.missing.pop();
     }
 
-    /// The next row of the source that [`Ordered::missing`] named.
+    /// Adds the next row of the source that [`Ordered::missing`] named.
     pub(crate) fn arrived(&mut self, layout: &Layout, row: Row) -> Result<(), MergeError> {
         let Some(source) = self.missing.pop() else { return Ok(()) };
         let key = key_of(&self.comparisons, layout, &row)?;

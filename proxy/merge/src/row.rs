@@ -1,5 +1,5 @@
-//! One row of a shard: its payload, and where in it each value is. Nothing is copied
-//! until a row must be kept.
+//! A row from a shard: its payload and the offset of each value. Nothing is copied until the row
+//! must be retained.
 
 use crate::{
     MergeError,
@@ -14,7 +14,7 @@ const NULL_BITS_OFFSET: usize = 2;
 /// `start` of a field that is NULL.
 const NULL: u32 = u32::MAX;
 
-/// Where a value's bytes are, without the length before them.
+/// The byte range of a value, excluding its length prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field {
     start: u32,
@@ -46,7 +46,7 @@ impl Row {
         self.at(self.fields[column])
     }
 
-    /// Where a column is; None is NULL.
+    /// Returns a column's byte range; `None` is NULL.
     pub(crate) fn field(&self, column: usize) -> Option<Field> {
         let field = self.fields[column];
         (field.start != NULL).then_some(field)
@@ -64,13 +64,13 @@ impl Row {
             + if self.fields.spilled() { self.fields.len() * size_of::<Field>() } else { 0 }
     }
 
-    /// The same row on memory of its own, so that the network's buffer is free again.
+    /// Copies the payload, so that the row does not pin the network buffer.
     pub(crate) fn detached(mut self) -> Self {
         self.payload = Bytes::copy_from_slice(&self.payload);
         self
     }
 
-    /// The payload with the visible columns alone.
+    /// Returns the payload without the hidden columns.
     pub(crate) fn visible(&self, layout: &Layout) -> Bytes {
         if layout.visible == layout.columns.len() {
             return self.payload.clone();
@@ -78,7 +78,7 @@ impl Row {
         match layout.format {
             RowFormat::Text => {
                 let end = self.fields[..layout.visible].iter().map(|field| field.end).max();
-                // A NULL is one byte that no field tells of: count those behind the last value.
+                // A NULL takes one byte that no field records; count those after the last value.
                 let nulls = self.fields[..layout.visible]
                     .iter()
                     .rev()
@@ -90,7 +90,7 @@ impl Row {
         }
     }
 
-    /// The values stay as they are; the NULL bitmap in front of them is shorter.
+    /// Copies the visible values unchanged, after a shortened NULL bitmap.
     fn visible_binary(&self, layout: &Layout) -> Bytes {
         let (bitmap, shorter) =
             (bitmap_length(layout.columns.len()), bitmap_length(layout.visible));
@@ -100,7 +100,7 @@ impl Row {
         let mut out = BytesMut::with_capacity(1 + shorter + values.len());
         out.put_u8(0);
         out.put_slice(&self.payload[1..1 + shorter]);
-        // Bits of columns that are gone.
+        // Clear the bits of the hidden columns.
         let used = layout.visible + NULL_BITS_OFFSET;
         if !used.is_multiple_of(8) {
             out[used / 8 + 1] &= (1 << (used % 8)) - 1;

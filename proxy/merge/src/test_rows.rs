@@ -1,5 +1,5 @@
-//! Rows for the tests of merging: values by their native types and in the server's order,
-//! their payloads in both protocols, and a driver.
+//! Helpers for merge tests: native values with the server's sort order, their payloads in both
+//! protocols, and a merge driver.
 
 use super::*;
 use bytes::{Bytes, BytesMut};
@@ -70,8 +70,7 @@ pub(super) fn time(micros: i64) -> Time {
     }
 }
 
-/// The order that the server has, by native types; text without regard to case and to
-/// spaces at the end.
+/// Compares native values as the server does; text ignores case and trailing spaces.
 pub(super) fn order(one: &Cell, other: &Cell) -> Ordering {
     let date = |date: &DateTime| {
         (date.year, date.month, date.day, date.hour, date.minute, date.second, date.micros)
@@ -183,7 +182,7 @@ pub(super) fn texts(
     }
 }
 
-/// Drive a merge; `picks` chooses whose row comes where any may.
+/// Drives a merge. `picks` chooses the source whenever any source is acceptable.
 pub(super) fn run(
     plan: &Merge,
     format: RowFormat,

@@ -1,18 +1,18 @@
-//! The variance of a whole from those of its parts, by the pairwise formula of Chan, Golub and LeVeque (1979).
+//! Combines partial variances with the pairwise formula of Chan, Golub and LeVeque (1979).
 
 use shardline_router::plan::Dispersion;
 
-/// What is known of some numbers.
+/// The running count, mean and squared deviation of a set of numbers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Variance {
     count: f64,
     mean: f64,
-    /// The sum of their squared distances from the mean.
+    /// The sum of squared deviations from the mean.
     squares: f64,
 }
 
 impl Variance {
-    /// Adds at least one more; `variance` is theirs as a population.
+    /// Adds a part with `count` >= 1 values. `variance` is its population variance.
     pub(crate) fn add(&mut self, count: f64, mean: f64, variance: f64) {
         let (share, distance) = (count / (self.count + count), mean - self.mean);
         self.squares += variance * count + self.count * share * distance * distance;
@@ -20,7 +20,7 @@ impl Variance {
         self.count += count;
     }
 
-    /// None of too few.
+    /// Returns the variance or standard deviation, or `None` if there are too few values.
     pub(crate) fn of(self, kind: Dispersion) -> Option<f64> {
         let free = self.count - f64::from(u8::from(kind.sample));
         let variance = (free > 0.0).then(|| self.squares / free)?;

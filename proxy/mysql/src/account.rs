@@ -7,14 +7,14 @@ use shardline_wire::{
 };
 use std::path::Path;
 
-/// The account that rows are moved with.
+/// The database account used to move rows.
 #[derive(Clone)]
 pub struct Account {
     /// User name.
     pub user: String,
     /// Password; empty for none.
     pub password: String,
-    /// What proves servers that are reached over TCP; without it nothing is encrypted there.
+    /// CA certificates that verify servers reached over TCP; `None` disables TLS.
     pub roots: Option<Roots>,
 }
 
@@ -24,7 +24,7 @@ impl std::fmt::Debug for Account {
     }
 }
 
-/// How a server is reached with an account, preferably by its socket.
+/// Returns the connection options for a server, preferring its Unix socket.
 pub fn endpoint(address: &ServerAddress, account: &Account) -> Endpoint {
     let socket = address.socket.as_deref().map(Path::new).filter(|socket| socket.exists());
     let place = match socket {
@@ -41,7 +41,7 @@ pub fn endpoint(address: &ServerAddress, account: &Account) -> Endpoint {
     Endpoint { options }
 }
 
-/// How a server is reached.
+/// The connection options for a server.
 #[derive(Clone, Debug)]
 pub struct Endpoint {
     /// Address and account.

@@ -13,13 +13,13 @@ use shardline_wire::{
 };
 use std::time::Duration;
 
-/// How long a server may take for the next packet of an answer.
+/// Timeout for each packet of a response.
 const PACKET_MAX: Duration = Duration::from_secs(300);
 
-/// Rows that an answer may have which is kept as a whole.
+/// Maximum number of rows in a buffered response.
 const ROWS_MAX: usize = 1_000_000;
 
-/// Bytes of the same.
+/// Maximum size of a buffered response, in bytes.
 const BYTES_MAX: usize = 256 << 20;
 
 const OK: u8 = 0;
@@ -31,33 +31,33 @@ const LOCAL_INFILE: u8 = 0xfb;
 /// One row: `None` is NULL.
 pub type Row = Vec<Option<Bytes>>;
 
-/// The answer to one statement.
+/// The result of one statement.
 #[derive(Debug, Default)]
 pub struct Answer {
-    /// Its rows.
+    /// The result set, if the statement returned one.
     pub rows: Vec<Row>,
-    /// Rows found by a writing statement.
+    /// Rows matched by a write statement (`CLIENT_FOUND_ROWS`).
     pub affected: u64,
 }
 
 impl Answer {
-    /// The value of the first row, as text.
+    /// Returns column `place` of the first row as a string; `None` if NULL or absent.
     pub fn text(&self, place: usize) -> Option<String> {
         text(self.rows.first()?, place)
     }
 }
 
-/// A value as text.
+/// Returns column `place` as a string; `None` if NULL or absent.
 pub fn text(row: &Row, place: usize) -> Option<String> {
     Some(String::from_utf8_lossy(row.get(place)?.as_ref()?).into_owned())
 }
 
-/// What comes next of an answer with rows.
+/// The next item of a result set.
 #[derive(Debug)]
 pub enum Next {
     /// A row's payload.
     Row(Bytes),
-    /// The rows are over.
+    /// The end of the result set.
     End(Status),
 }
 
@@ -103,12 +103,12 @@ impl Connection {
         Ok(Self { backend: client::connect(&options).await.map_err(lost)? })
     }
 
-    /// The server's family.
+    /// Whether the server is MariaDB or MySQL.
     pub fn family(&self) -> Family {
         if self.backend.mariadb { Family::Mariadb } else { Family::Mysql }
     }
 
-    /// The server's version, as it greets.
+    /// Returns the server version from the handshake.
     pub fn version(&self) -> &str {
         &self.backend.server_version
     }
@@ -129,8 +129,7 @@ impl Connection {
         packet.map_err(|_| silent())?.map_err(lost)
     }
 
-    /// Runs one statement or several, and returns their answers. After the first error nothing
-    /// of the rest was run.
+    /// Runs one or more statements and returns their results. Execution stops at the first error.
     pub async fn run(&mut self, sql: &[u8]) -> Result<Vec<Answer>, Error> {
         self.send(sql).await?;
         let mut answers = Vec::new();
@@ -144,7 +143,7 @@ impl Connection {
         }
     }
 
-    /// Runs one statement.
+    /// Runs one statement and returns its result.
     pub async fn one(&mut self, sql: &str) -> Result<Answer, Error> {
         let mut answers = self.run(sql.as_bytes()).await?;
         answers.pop().ok_or(Error::Malformed)
@@ -175,7 +174,7 @@ impl Connection {
         }
     }
 
-    /// The start of an answer: the OK of a statement without rows, or None before rows.
+    /// Reads the start of a response. Returns the OK packet, or `None` if rows follow.
     async fn head(&mut self) -> Result<Option<OkPacket>, Error> {
         let head = self.packet().await?;
         match head.first() {
@@ -205,7 +204,7 @@ impl Connection {
         }
     }
 
-    /// The next row as it came, or the end.
+    /// Reads the next raw row, or the end of the result set.
     pub async fn next_row(&mut self) -> Result<Next, Error> {
         let payload = self.packet().await?;
         if payload.first() == Some(&ERR) {

@@ -1,4 +1,4 @@
-//! Reads a server's binlog byte for byte as its files have it, for whoever keeps copies of them.
+//! Reads a server's binlog byte for byte as it is on disk, for archiving.
 
 use crate::{
     account::Endpoint,
@@ -11,40 +11,40 @@ use shardline_binlog::{
     position::Position, request::DumpFlags,
 };
 
-/// What comes next.
+/// An item read from the binlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// What follows belongs into this file, behind so many bytes.
+    /// The following events belong to this file, starting at this offset.
     File(Position),
-    /// An event, as it is in the file.
+    /// An event, exactly as stored in the file.
     Event(Bytes),
-    /// For a second there was nothing.
+    /// A heartbeat: there was no event for 1 s.
     Quiet,
 }
 
-/// A log that is being read.
+/// A raw binlog stream.
 pub struct LogReader {
     events: BinlogStream,
     at: Position,
 }
 
 impl LogReader {
-    /// Asks for everything from a position on, which is the end of an event or 4.
+    /// Starts a binlog dump at `from`, which must be the end of an event or offset 4.
     ///
     /// # Errors
-    /// The server cannot be reached or does not have it any more.
+    /// The server is unreachable or has purged that position.
     pub async fn open(endpoint: &Endpoint, from: &Position) -> Result<Self, Error> {
         let mut connection = Connection::open(endpoint).await?;
         connection.one("SET NAMES utf8mb4").await?;
-        // All events count, or the copy is not as long as the file.
+        // Request every event; otherwise the copy is shorter than the file.
         let flags = DumpFlags { annotate_rows: true, ..DumpFlags::default() };
         Ok(Self { events: BinlogStream::open(connection, flags, from).await?, at: from.clone() })
     }
 
-    /// What comes next.
+    /// Reads the next item.
     ///
     /// # Errors
-    /// The connection breaks, or an event is missing, as in files that are encrypted.
+    /// The connection is lost, or an event is missing, as happens with encrypted files.
     pub async fn next(&mut self) -> Result<Piece, Error> {
         loop {
             let event = self.events.wait().await?;
@@ -77,7 +77,8 @@ impl LogReader {
                     let is_misplaced = header.end != 0 && end != u64::from(header.end);
                     if is_misplaced || event.len() < HEADER_LENGTH {
                         let reason = format!(
-                            "the event that ends at {} does not follow: are the files encrypted?",
+                            "gap before the event that ends at offset {}; check whether the \
+                             binlog is encrypted",
                             header.end
                         );
                         return Err(unreadable(reason));

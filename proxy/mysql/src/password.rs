@@ -6,10 +6,10 @@ use shardline_wire::auth::{
     scramble::{self, RandomError},
 };
 
-/// The same account with another password; empty when it needs none. Takes about a millisecond.
+/// Returns the account with a new password; empty means none. Takes about 1 ms.
 ///
 /// # Errors
-/// The system gives no random numbers.
+/// The system's random number generator fails.
 pub fn with_password(user: User, password: &str) -> Result<User, RandomError> {
     let (native_verifier, sha2_verifier) = match Verifiers::of_password(password.as_bytes())? {
         Verifiers::Password { native, sha2 } => {
@@ -20,13 +20,13 @@ pub fn with_password(user: User, password: &str) -> Result<User, RandomError> {
     Ok(User { native_verifier, sha2_verifier, ed25519_key: None, ..user })
 }
 
-/// The same account with a password that it proves by `client_ed25519` alone.
+/// Returns the account with a password that authenticates only through `client_ed25519`.
 pub fn with_ed25519(user: User, password: &str) -> User {
     let ed25519_key = Some(ed25519::public_key(password.as_bytes()));
     User { native_verifier: Vec::new(), sha2_verifier: String::new(), ed25519_key, ..user }
 }
 
-/// Whether an account has this password; empty when it needs none.
+/// Whether `password` is the account's password; empty matches an account without one.
 pub fn has_password(user: &User, password: &str) -> bool {
     match (user.ed25519_key, password.as_bytes()) {
         (Some(key), password) => key == ed25519::public_key(password),

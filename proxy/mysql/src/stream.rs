@@ -88,7 +88,7 @@ impl<T: Transport> BinlogStream<T> {
     }
 }
 
-/// Some of the server's reasons pass: it shuts down, or another reader took the number.
+/// Whether the error is transient: shutdown, kill, or another reader with the same server id.
 fn is_replaced(error: &ErrPacket) -> bool {
     let text = error.message_text().to_ascii_lowercase();
     ["same server_uuid", "same server_id", "shutdown", "killed"]

@@ -7,7 +7,7 @@ pub fn unsupported_server(version: &str, binlog_storage_engine: Option<&str>) ->
     let engine = binlog_storage_engine.filter(|engine| !engine.is_empty());
     too_old(version).or(engine.map(|engine| {
         format!(
-            "binlog_storage_engine is {engine}: that binary log has no file positions and no \
+            "binlog_storage_engine is {engine}, which supports neither binlog file positions nor \
              semisynchronous replication; start the server without this option"
         )
     }))
@@ -19,11 +19,12 @@ fn too_old(version: &str) -> Option<String> {
     let mut numbers = version.split(|one: char| !one.is_ascii_digit()).map(str::parse::<u32>);
     let found = (numbers.next()?.ok()?, numbers.next()?.ok()?);
     let (major, minor) = least;
-    (found < least)
-        .then(|| format!("its version is {version} and must be {name} {major}.{minor} or later"))
+    (found < least).then(|| {
+        format!("the server version is {version} but must be {name} {major}.{minor} or later")
+    })
 }
 
-/// The family of a server, by the version that it greets with.
+/// Derives the server family from the version in its handshake.
 pub fn family(server_version: &str) -> Family {
     if server_version.contains("MariaDB") { Family::Mariadb } else { Family::Mysql }
 }

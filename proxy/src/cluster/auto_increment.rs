@@ -1,5 +1,5 @@
-//! Numbers for AUTO_INCREMENT columns: blocks of the cluster's sequences, kept per table.
-//! Numbers of one call are consecutive, as drivers expect of one statement.
+//! Allocates AUTO_INCREMENT values from per-table blocks reserved from the cluster's sequences. The
+//! values of one call are consecutive, as drivers expect within a statement.
 
 use crate::error::SqlError;
 use shardline_meta_client::{MetaClient, ReserveError};
@@ -7,31 +7,31 @@ use shardline_model::id::TableId;
 use std::{collections::HashMap, ops::Range, sync::Arc};
 use tokio::sync::Mutex;
 
-/// The blocks of all tables that this proxy has filled.
+/// This proxy's reserved blocks of AUTO_INCREMENT values, by table.
 pub struct Sequences {
     meta: Arc<MetaClient>,
     block: u64,
     tables: parking_lot::Mutex<HashMap<TableId, Arc<Mutex<Block>>>>,
 }
 
-/// What is left of a table's block: `next..end`.
+/// The unused part of a table's block: `next..end`.
 #[derive(Debug, Default)]
 struct Block {
     next: u64,
     end: u64,
 }
 
-/// What explicit numbers mean to the sequence.
+/// The effect of explicit ids on a sequence.
 #[derive(Debug, PartialEq, Eq)]
 enum Advance {
-    /// The sequence is beyond them already.
+    /// The sequence is already past them.
     Done,
-    /// A new block from this number on is needed.
+    /// A new block starting at this value is needed.
     ReserveFrom(u64),
 }
 
 impl Block {
-    /// Consecutive numbers, if enough are left.
+    /// Takes `count` consecutive values, if enough are left.
     fn take(&mut self, count: u64) -> Option<Range<u64>> {
         if self.end - self.next < count {
             return None;
@@ -41,7 +41,7 @@ impl Block {
         Some(first..self.next)
     }
 
-    /// Numbers up to `high` are used from elsewhere.
+    /// Skips the values up to `high`, which were inserted explicitly.
     fn advance(&mut self, high: u64) -> Advance {
         if high < self.next {
             return Advance::Done;
@@ -55,15 +55,15 @@ impl Block {
 }
 
 impl Sequences {
-    /// Blocks of `block` numbers from the metadata service.
+    /// Creates an allocator that reserves `block` values at a time from the metadata service.
     pub fn new(meta: Arc<MetaClient>, block: u64) -> Self {
         Sequences { meta, block: block.max(1), tables: parking_lot::Mutex::default() }
     }
 
-    /// `count` consecutive numbers of a table.
+    /// Allocates `count` consecutive values for a table.
     ///
     /// # Errors
-    /// The metadata service gives none.
+    /// The metadata service is unavailable or rejects the reservation.
     pub async fn take(&self, table: TableId, count: u64) -> Result<Range<u64>, SqlError> {
         let block = self.block_of(table);
         let mut block = block.lock().await;
@@ -73,41 +73,43 @@ impl Sequences {
         let wanted = self.block.max(count);
         let range = self.meta.reserve(table, wanted, None).await.map_err(reserve_error)?;
         *block = Block { next: range.start, end: range.end };
-        block.take(count).ok_or_else(|| SqlError::internal("a sequence block is too short"))
+        block
+            .take(count)
+            .ok_or_else(|| SqlError::internal("the reserved AUTO_INCREMENT block is too small"))
     }
 
-    /// The same without waiting: None when too few are left here.
+    /// Non-blocking [`Sequences::take`]. Returns `None` if the local block cannot supply them.
     pub fn take_now(&self, table: TableId, count: u64) -> Option<Range<u64>> {
         let tables = self.tables.lock();
         tables.get(&table)?.try_lock().ok()?.take(count)
     }
 
-    /// Whether the sequence goes on after `high` with nothing to wait for; otherwise
-    /// [`Sequences::advance`] does it.
+    /// Advances the sequence past `high` if that needs no waiting. If this returns false, call
+    /// [`Sequences::advance`].
     pub fn advance_now(&self, table: TableId, high: u64) -> bool {
         let tables = self.tables.lock();
         let block = tables.get(&table).and_then(|block| block.try_lock().ok());
         block.is_some_and(|mut block| block.advance(high) == Advance::Done)
     }
 
-    /// A statement names numbers itself, up to `high`: the sequence goes on after them.
+    /// Advances the sequence past `high`, the largest id that a statement gives explicitly.
     ///
     /// # Errors
-    /// The metadata service does not answer.
+    /// The metadata service does not respond.
     pub async fn advance(&self, table: TableId, high: u64) -> Result<(), SqlError> {
         let block = self.block_of(table);
         let mut block = block.lock().await;
         let Advance::ReserveFrom(first) = block.advance(high) else { return Ok(()) };
         match self.meta.reserve(table, self.block, Some(first)).await {
             Ok(range) => *block = Block { next: range.start, end: range.end },
-            // The column can hold the number, and no number can come after it.
+            // The value fits the column, but the sequence has no values after it.
             Err(ReserveError::Refused(_)) => *block = Block::default(),
             Err(error @ ReserveError::Call(_)) => return Err(reserve_error(error)),
         }
         Ok(())
     }
 
-    /// Forgets the blocks of tables that are gone.
+    /// Discards the block of every table for which `exists` returns false.
     pub fn retain(&self, mut exists: impl FnMut(TableId) -> bool) {
         self.tables.lock().retain(|table, _| exists(*table));
     }
@@ -121,7 +123,7 @@ fn reserve_error(error: ReserveError) -> SqlError {
     match &error {
         ReserveError::Refused(refusal) => SqlError::sequence_refused(&refusal.to_string()),
         ReserveError::Call(_) => SqlError::metadata_unavailable(
-            "no AUTO_INCREMENT numbers for the statement, which was not run",
+            "cannot allocate AUTO_INCREMENT values, so the statement was not run",
             &error.to_string(),
         ),
     }

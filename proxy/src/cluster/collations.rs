@@ -10,16 +10,16 @@ use shardline_model::{
 use shardline_txn_driver::control::ControlError;
 use std::{sync::Arc, time::Duration};
 
-/// Between two looks for missing weights.
+/// Interval between checks for missing weights.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Values of one sharding clause that are weighed one at a time.
+/// Maximum number of values in one sharding clause whose weights are fetched one at a time.
 const ATTEMPTS_MAX: usize = 10_000;
 
-/// Caches weights in the background until it is stopped.
+/// Caches weights in the background until stopped.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     loop {
         if let Some(Err(error)) = stop.or(fill(&shared)).await {
-            tracing::debug!(%error, "cannot read collation weights; statements ask the shards");
+            tracing::debug!(%error, "cannot read collation weights; statements will query the shards for them");
         }
         if stop.or(tokio::time::sleep(PAUSE)).await.is_none() {
             return;
@@ -27,7 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     }
 }
 
-/// Caches the weights of the catalog's shard keys, and of the strings that statements have missed.
+/// Caches the weights for the catalog's shard keys, and for strings that missed the cache.
 pub(crate) async fn fill(shared: &Shared) -> Result<(), SqlError> {
     let (mut wanted, shards) = {
         let catalog = shared.meta.catalog();
@@ -63,7 +63,7 @@ pub(crate) async fn fill(shared: &Shared) -> Result<(), SqlError> {
     outcome
 }
 
-/// Repeats something that converts literals to keys, caching the weights that it lacked each time.
+/// Retries a conversion of literals to keys, caching the missing weights after each failure.
 pub(crate) async fn with_weights<T>(
     shared: &Shared,
     mut attempt: impl FnMut() -> Result<T, SqlError>,
@@ -79,7 +79,7 @@ pub(crate) async fn with_weights<T>(
     attempt()
 }
 
-/// Refuses a new shard key if the shards would place its values differently, and caches its weights.
+/// Rejects a new shard key if the shards disagree on its collation weights; else caches them.
 pub(crate) async fn prepare(shared: &Shared, types: &[KeyType]) -> Result<(), SqlError> {
     let shards = shared.meta.catalog().shard_ids();
     for collation in types.iter().filter_map(KeyType::server_collation) {
@@ -102,8 +102,8 @@ pub(crate) async fn prepare(shared: &Shared, types: &[KeyType]) -> Result<(), Sq
         fingerprints.dedup();
         if fingerprints.len() > 1 {
             return Err(SqlError::not_supported(
-                format!("the shards' servers have different weights for {}", collation.name()),
-                "use the same server product for all shards, or another collation",
+                format!("the shards have different weights for collation {}", collation.name()),
+                "use the same server product for all shards, or choose another collation",
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! What all sessions of a proxy share.
+//! State shared by all sessions of a proxy.
 
 use super::{
     auto_increment::Sequences, holds::Holds, programs::Programs, registry::Registry,
@@ -18,9 +18,9 @@ use shardline_txn_driver::Distributed;
 use shardline_wire::{auth::Verifiers, server::ServerConfig};
 use std::{sync::Arc, time::Instant};
 
-/// The proxy, as its sessions see it.
+/// The proxy-wide state that sessions use.
 pub(crate) struct Shared {
-    /// Configuration.
+    /// The proxy's configuration.
     pub(crate) config: ProxyConfig,
     /// The Unix socket that clients may use; empty when there is none.
     pub(crate) socket: Arc<str>,
@@ -28,44 +28,44 @@ pub(crate) struct Shared {
     pub(crate) port: u16,
     /// The metadata service.
     pub(crate) meta: Arc<MetaClient>,
-    /// The lease, while there is one.
+    /// The proxy's lease, if it has one.
     pub(crate) lease: ArcSwapOption<ProxyLease>,
     /// Whether views and functions need a check even for accounts with all privileges.
     pub(crate) limited_definers: super::definers::LimitedDefiners,
-    /// Plans.
+    /// The planner and its plan cache.
     pub(crate) router: Router,
     /// Connections to the shards.
     pub(crate) pools: Arc<PoolSet>,
-    /// Transactions over several shards.
+    /// The coordinator of distributed transactions.
     pub(crate) distributed: Arc<Distributed>,
-    /// The sessions.
+    /// The registry of all sessions.
     pub(crate) registry: Arc<Registry>,
-    /// AUTO_INCREMENT numbers.
+    /// The allocator of AUTO_INCREMENT values.
     pub(crate) sequences: Sequences,
-    /// Units that change their shard.
+    /// Cutover holds.
     pub(crate) holds: Holds,
-    /// Metrics.
+    /// The proxy's metrics.
     pub(crate) metrics: Metrics,
-    /// What statements cost.
+    /// Per-statement statistics.
     pub(crate) statistics: Statistics,
-    /// Stored procedures, as sessions run them.
+    /// The cache of compiled stored procedures.
     pub(crate) programs: Programs,
-    /// Reads that are answered twice.
+    /// The self-check ratio and results.
     pub(crate) self_checks: SelfChecks,
-    /// How clients log in.
+    /// Handshake and authentication settings.
     pub(crate) wire: ServerConfig,
-    /// What other proxies log in with.
+    /// The password verifiers for peer proxies.
     pub(crate) peer: Option<Verifiers>,
-    /// Reads that bring rows to one server: each has a connection there while it waits for others,
-    /// so they are fewer than a shard's connections.
+    /// Limits concurrent compute plans. Each holds a connection on its compute node while it waits
+    /// for others, so the limit is below a shard's connection limit.
     pub(crate) computing: tokio::sync::Semaphore,
     pub(crate) merging: shardline_merge::Room,
-    /// Schema changes that are driven here.
+    /// The schema changes that this proxy drives.
     pub(crate) schema_changes: SchemaChanges,
 }
 
 impl Shared {
-    /// Who may log in now.
+    /// Returns the accounts that may currently log in.
     pub(crate) fn users(&self) -> CatalogUsers {
         CatalogUsers { catalog: self.meta.catalog(), peer: self.peer.clone() }
     }
@@ -76,10 +76,10 @@ impl Shared {
         catalog.shards.iter().map(|(id, shard)| (*id, shard.name.clone())).collect()
     }
 
-    /// Whether this proxy may serve, at a moment that was just read from the clock.
+    /// Checks that this proxy may serve statements. `now` must be a fresh clock reading.
     ///
     /// # Errors
-    /// It has no valid lease.
+    /// The proxy has no valid lease.
     pub(crate) fn check_lease(&self, now: Instant) -> Result<(), SqlError> {
         match &*self.lease.load() {
             Some(lease) if lease.valid_at(now) => Ok(()),

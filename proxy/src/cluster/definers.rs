@@ -10,7 +10,7 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// The answer for one version of the catalog, shared by all sessions.
+/// The cached result for one catalog version, shared by all sessions.
 #[derive(Debug, Default)]
 pub(crate) struct LimitedDefiners(Mutex<Option<(Epoch, bool)>>);
 

@@ -1,11 +1,11 @@
-//! Holds: units that are about to change their owner. Statements on them wait until they have,
-//! and this proxy acknowledges a hold only when nothing that it began before can reach the
-//! owner any more. Here is what a proxy keeps about that, beside its sessions; how a statement
-//! waits is in `session/held.rs`.
+//! Proxy-wide state for cutover holds. The wait itself is implemented by the session.
 //!
-//! No clock is trusted and a dead driver stops nobody: whoever waits for too long takes the
-//! hold back, by a change that is taken only if the move is still as it was seen. So the switch
-//! comes first, or the release does, for all proxies alike.
+//! A hold blocks new statements on a set of units until their cutover completes. This proxy
+//! acknowledges a hold only when no statement it started earlier can still reach the old owner.
+//!
+//! Safety does not depend on clocks, and a crashed job driver cannot block clients: a waiter that
+//! times out releases the hold with a compare-and-set on the move's state. Either the cutover or
+//! the release wins, and all proxies see the same result.
 
 use super::{auto_increment::Sequences, context::Shared, registry::Registry, table_locks};
 use crate::error::SqlError;
@@ -28,27 +28,27 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long one statement waits in all, for several holds one after the other.
+/// Maximum total time that one statement waits for consecutive holds.
 pub const HELD_STATEMENT_MAX: Duration = Duration::from_secs(10);
-/// The same where definitions change.
+/// Maximum total time that one statement waits for schema change holds.
 pub const SCHEMA_HELD_STATEMENT_MAX: Duration = Duration::from_secs(50);
-/// How long a hold stands that nobody waits for.
+/// Age at which a hold is released even if no statement is waiting for it.
 const STALE_AFTER: Duration = Duration::from_secs(5);
-/// Between two looks at holds.
+/// Interval between checks for overdue holds.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often it is looked, while there is a hold, whether it can be acknowledged.
+/// Interval between checks of whether a pending hold can be acknowledged.
 pub(crate) const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What a proxy keeps about holds.
+/// A proxy's state for holds.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
-    /// Statements that wait.
+    /// Number of waiting statements.
     waiting: AtomicUsize,
-    /// Whoever takes holds back; the others see what comes of it.
+    /// Locked by the one task that is releasing holds; the others see the result in the catalog.
     taking_back: tokio::sync::Mutex<()>,
 }
 
-/// A statement's place among those that wait; left when dropped.
+/// Counts a statement as waiting until dropped.
 pub(crate) struct Place<'a>(&'a AtomicUsize);
 
 impl Drop for Place<'_> {
@@ -57,15 +57,15 @@ impl Drop for Place<'_> {
     }
 }
 
-/// A hold as it was seen.
+/// The observed state of a hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) id: MoveId,
     pub(crate) state: MoveState,
     pub(crate) since: Epoch,
     pub(crate) kind: TransferKind,
-    /// How long a statement waits, or a transaction keeps this proxy from acknowledging, before the
-    /// hold is taken back.
+    /// How long a statement may wait, or a transaction may delay this proxy's acknowledgment,
+    /// before the hold is released.
     pub(crate) hold_max: Duration,
 }
 
@@ -75,25 +75,25 @@ impl Seen {
         Seen { id, state, since, kind, hold_max }
     }
 
-    /// Whether the catalog still has it so.
+    /// Whether the hold is still in this state in `catalog`.
     pub(crate) fn stands(&self, catalog: &Catalog) -> bool {
         catalog.transfer(self.id).is_some_and(|one| Seen::of(&one) == *self)
     }
 }
 
 impl Holds {
-    /// A place for one more statement that waits.
+    /// Registers one more waiting statement.
     ///
     /// # Errors
-    /// `limit` wait already.
+    /// `limit` statements are already waiting.
     pub(crate) fn wait(&self, limit: usize) -> Result<Place<'_>, SqlError> {
         let place = Place(&self.waiting);
         let before = self.waiting.fetch_add(1, Ordering::Relaxed);
         if before >= limit { Err(SqlError::too_many_held(limit)) } else { Ok(place) }
     }
 
-    /// Takes holds back. Returns at once when somebody else of this proxy is at it. What became
-    /// of it is in a later catalog. Cancel-safe.
+    /// Releases holds, or returns at once if another task of this proxy is doing so. The result
+    /// appears in a later catalog. Cancel-safe.
     pub(crate) async fn take_back(&self, meta: &MetaClient, holds: &[Seen]) {
         let Ok(_turn) = self.taking_back.try_lock() else { return };
         let may_be = |hold: &&Seen| hold.kind != TransferKind::FirmSchema;
@@ -102,24 +102,24 @@ impl Holds {
             let change = Change::SetMove { id: hold.id, from: (hold.state, hold.since), to };
             match meta.propose(change).await {
                 Ok(applied) => {
-                    tracing::warn!(unit_move = %hold.id, epoch = %applied.epoch, "a hold was taken back");
+                    tracing::warn!(unit_move = %hold.id, epoch = %applied.epoch, "released an overdue hold");
                 }
                 Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {}
                 Err(error) => {
-                    tracing::warn!(unit_move = %hold.id, %error, "a hold cannot be taken back yet");
+                    tracing::warn!(unit_move = %hold.id, %error, "cannot release an overdue hold yet");
                 }
             }
         }
     }
 }
 
-/// Whether a catalog has a hold.
+/// Whether the catalog has any hold or table lock.
 pub(crate) fn is_any(catalog: &Catalog) -> bool {
     catalog.held().next().is_some() || !catalog.table_locks.is_empty()
 }
 
-/// Forgets numbers for tables that are about to be spread in another way, since meanwhile a server may give
-/// out the same ones, and for those whose numbers begin anew. Whoever acknowledges a hold has done so.
+/// Discards the AUTO_INCREMENT blocks of tables being resharded (a server may issue the same ids
+/// meanwhile) and of tables whose sequence restarts. Must run before a hold is acknowledged.
 pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
     if catalog.reshards.is_empty() && catalog.schema_changes.is_empty() {
         return;
@@ -138,8 +138,8 @@ pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
     sequences.retain(|table| !is_held(table));
 }
 
-/// What may be acknowledged when no catalog before `oldest` is in use, which was found before
-/// `catalog` was taken: no hold whose units' owner an older transaction is still on.
+/// Returns the newest epoch to acknowledge: `oldest` (the oldest in use, read before `catalog`), or
+/// the epoch before any hold or table lock that an older transaction still blocks.
 pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Registry) -> Epoch {
     let hindered = catalog
         .held()
@@ -153,8 +153,8 @@ pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Regis
     hindered.chain(locked).min().unwrap_or(oldest)
 }
 
-/// Whether a transaction here has been on an owner since before the hold. For a schema change the servers tell
-/// which transactions use its tables.
+/// Whether a local transaction has had a branch on an owner shard since before the hold. Schema
+/// changes rely on the servers' table locks instead.
 fn is_hindered(one: &Transfer, registry: &Registry) -> bool {
     if one.kind != TransferKind::Rows {
         return false;
@@ -162,8 +162,7 @@ fn is_hindered(one: &Transfer, registry: &Registry) -> bool {
     one.owners.iter().any(|owner| registry.has_older_branch(*owner, one.since))
 }
 
-/// Takes back what stands for too long: since transactions here do not end, or since whoever
-/// made it is gone.
+/// Releases overdue holds: those blocked by long local transactions or abandoned by their driver.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let mut epochs = shared.meta.subscribe();
     let mut known: HashMap<MoveId, (Seen, Instant)> = HashMap::new();

@@ -9,9 +9,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// Between two looks for a new panic.
+/// Interval between checks for a new panic.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The longest description that is kept, in bytes.
+/// Maximum length of the stored description, in bytes.
 const DESCRIPTION_BYTES_MAX: usize = 1_000;
 
 /// Reports new panics until it is stopped.

@@ -1,5 +1,5 @@
-//! Proxies of a cluster ask each other for what each knows for itself. All hold the password of the account on
-//! the shards; what they log in to each other with is made from it, and needs no place of its own.
+//! Proxy-to-proxy queries for state that each proxy keeps locally. The peer password is derived
+//! from the backend account's password, which every proxy has, so it needs no separate storage.
 
 use super::context::Shared;
 use aws_lc_rs::hmac;
@@ -19,14 +19,14 @@ use std::{
     time::Duration,
 };
 
-/// The user that a proxy logs in to another one as.
+/// The user name with which proxies log in to each other.
 pub(crate) const PEER_USER: &str = "_shardline_peer";
-/// What another proxy may answer.
+/// Limits on the size of a peer's response.
 const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
-/// What the password is made for.
+/// The HMAC message from which the peer password is derived.
 const PURPOSE: &[u8] = b"shardline: from proxy to proxy";
 
-/// The password of [`PEER_USER`]; None without a password on the shards: nobody is let in then.
+/// Derives [`PEER_USER`]'s password. `None` (no backend password) disables peer logins.
 pub(crate) fn peer_password(account: &BackendAccount) -> Option<String> {
     if account.password.is_empty() {
         return None;
@@ -40,21 +40,21 @@ pub(crate) fn peer_password(account: &BackendAccount) -> Option<String> {
     }))
 }
 
-/// What another proxy answered.
+/// Another proxy's response to a query.
 #[derive(Clone, Debug)]
 pub struct PeerAnswer {
-    /// The proxy.
+    /// The id of the queried proxy.
     pub proxy: ProxyId,
-    /// Where it listens.
+    /// The proxy's listen address.
     pub address: String,
-    /// Rows of texts, or why there are none.
+    /// The result rows, or the reason that the query failed.
     pub rows: Result<Vec<Vec<Option<String>>>, String>,
 }
 
-/// How work of this process logs in to its own proxy.
+/// Credentials with which tasks in this process log in to their own proxy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OwnLogin {
-    /// Where the proxy listens, as it is reached from here.
+    /// The proxy's address, as reachable from this host.
     pub address: SocketAddr,
     /// The user.
     pub user: String,
@@ -69,7 +69,7 @@ impl fmt::Debug for OwnLogin {
 }
 
 impl Shared {
-    /// Asks all other proxies of the cluster, at once.
+    /// Queries all other proxies concurrently.
     pub(crate) async fn ask_others(
         &self,
         sql: &str,
@@ -86,7 +86,7 @@ impl Shared {
         Ok(join_all(others.map(ask)).await)
     }
 
-    /// Asks the proxy that listens there; an error is a reason.
+    /// Queries the proxy at `address`. An error is a human-readable reason.
     pub(crate) async fn ask(
         &self,
         address: &str,
@@ -94,7 +94,7 @@ impl Shared {
         patience: Duration,
     ) -> Result<Vec<Vec<Option<String>>>, String> {
         let asked = tokio::time::timeout(patience, self.ask_patiently(address, sql)).await;
-        asked.unwrap_or_else(|_| Err(format!("no answer within {} s", patience.as_secs())))
+        asked.unwrap_or_else(|_| Err(format!("no response within {} s", patience.as_secs())))
     }
 
     async fn ask_patiently(
@@ -103,15 +103,15 @@ impl Shared {
         sql: &str,
     ) -> Result<Vec<Vec<Option<String>>>, String> {
         let own = &self.config.backend;
-        let password = peer_password(own).ok_or("the account on the shards has no password")?;
+        let password = peer_password(own).ok_or("the backend account has no password")?;
         let (host, port) = address
             .rsplit_once(':')
             .and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)))
-            .ok_or("it does not say where it listens")?;
+            .ok_or("its registered listen address is invalid")?;
         let account = BackendAccount { user: PEER_USER.to_owned(), password };
         let mut config = PoolConfig::new(account.clone());
         if !host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback()) {
-            // The password proves who it is, in an exchange that shows nothing of it.
+            // Login authenticates by challenge-response, which does not reveal the password.
             let trust = tls::client_config(&ServerTrust::Anyone);
             config.tls = Some(trust.map_err(|error| error.to_string())?);
         }

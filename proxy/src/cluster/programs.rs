@@ -9,11 +9,11 @@ use shardline_router::{
 };
 use std::{collections::HashMap, sync::Arc};
 
-/// Programs by what they were read from.
+/// The cache of compiled procedures, keyed by source.
 #[derive(Default)]
 pub(crate) struct Programs {
     known: Mutex<HashMap<Source, Arc<Procedure>>>,
-    /// Conversions that were made, with the newest shard of then.
+    /// The conversion functions created so far, each with the newest shard at that time.
     pub(crate) converting: Mutex<HashMap<String, Option<ShardId>>>,
 }
 
@@ -34,8 +34,8 @@ impl Programs {
     }
 }
 
-/// Definitions that a proxy keeps as programs.
+/// Maximum number of entries in each cache of [`Programs`].
 pub(crate) const KNOWN_MAX: usize = 1_000;
 
-/// A definition's text, and how it is read.
+/// The SQL mode and the text of a definition.
 pub(crate) type Source = (SqlMode, Box<[u8]>);

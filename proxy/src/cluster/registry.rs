@@ -1,5 +1,5 @@
-//! The sessions of this proxy: ids that are unique in the cluster, what each session is
-//! doing, and the switch by which one session kills another.
+//! The registry of this proxy's sessions: cluster-unique connection ids, each session's activity,
+//! and the kill switch that lets one session kill another.
 
 mod spread;
 
@@ -20,21 +20,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many low bits of a connection id count the proxy's own sessions; the bits above
-/// are the proxy's id, so that ids are unique in the cluster and fit in 32 bits.
+/// Number of low bits of a connection id that hold the per-proxy counter. The high bits hold the
+/// proxy id, so ids are unique in the cluster and fit in 32 bits.
 pub const COUNTER_BITS: u32 = 22;
 
-/// How much of a statement SHOW PROCESSLIST keeps.
+/// Maximum bytes of a statement kept for SHOW PROCESSLIST.
 const STATEMENT_BYTES_MAX: usize = 4_096;
 
-/// What a session does that waits for its client.
+/// The command shown for an idle session.
 const SLEEP: &str = "Sleep";
 
 /// All sessions of a proxy.
 #[derive(Debug)]
 pub struct Registry {
     sessions: Mutex<Sessions>,
-    /// Transactions on several shards.
+    /// Open multi-shard transactions.
     spreads: Spreads,
     started: Instant,
     sessions_max: usize,
@@ -50,22 +50,22 @@ struct Sessions {
 /// One session, as other sessions see it.
 #[derive(Debug)]
 pub struct SessionEntry {
-    /// Its connection id.
+    /// The connection id.
     pub id: u32,
-    /// How it is killed.
+    /// The switch that kills the session or its statement.
     pub kill: KillSwitch,
     activity: Mutex<Activity>,
-    /// The shards that its transaction is on, each with an epoch that is not newer.
+    /// The transaction's shards, each with an epoch no newer than its branch there.
     branches: Mutex<SmallVec<[(ShardId, Epoch); 4]>>,
-    /// Its transaction writes or locks rows, or is about to.
+    /// Whether the transaction writes or locks rows, or is about to.
     writing: AtomicBool,
-    /// [`TABLES`] and [`LOCKS`].
+    /// Bit set of [`TABLES`] and [`LOCKS`].
     pins: AtomicU8,
 }
 
-/// Temporary tables keep a connection.
+/// Temporary tables pin a backend connection.
 const TABLES: u8 = 1;
-/// Named locks do.
+/// Named locks pin a backend connection.
 const LOCKS: u8 = 2;
 
 #[derive(Debug)]
@@ -90,19 +90,19 @@ pub struct SessionView {
     pub host: String,
     /// Current database.
     pub database: Option<String>,
-    /// `Query`, `Sleep` ...
+    /// The current command, such as `Query` or `Sleep`.
     pub command: Cow<'static, str>,
-    /// How long it has been doing that.
+    /// Time spent in the current command.
     pub elapsed: Duration,
-    /// The running statement, cut; empty when idle.
+    /// The running statement, truncated; empty when idle.
     pub statement: Vec<u8>,
-    /// What it waits for, if not for a shard.
+    /// What the session is waiting for; empty unless it is something other than a shard.
     pub state: Cow<'static, str>,
-    /// Why it keeps connections to shards between its statements.
+    /// Why the session keeps backend connections between statements; `None` if it does not.
     pub pinned_by: Option<String>,
 }
 
-/// A place in the registry; left when dropped.
+/// A session's entry in the registry; removed when dropped.
 #[derive(Debug)]
 pub struct Registration {
     registry: Arc<Registry>,
@@ -126,15 +126,15 @@ impl Registry {
         self.sessions.lock().by_id.len()
     }
 
-    /// How many sessions there have been.
+    /// Returns the number of sessions opened since startup.
     pub fn opened(&self) -> u64 {
         self.sessions.lock().opened
     }
 
-    /// Takes a place for a new connection of the proxy `proxy`.
+    /// Registers a new connection. `proxy` is the proxy id for its connection id.
     ///
     /// # Errors
-    /// The limit of sessions is reached.
+    /// The session limit is reached.
     pub fn register(self: &Arc<Self>, proxy: u32, host: String) -> Result<Registration, SqlError> {
         let mut sessions = self.sessions.lock();
         if sessions.by_id.len() >= self.sessions_max {
@@ -169,14 +169,15 @@ impl Registry {
         self.sessions.lock().by_id.get(&id).cloned()
     }
 
-    /// Whether a transaction is on this shard since before an epoch.
+    /// Whether any transaction has a branch on `shard` from before the epoch `since`.
     pub fn has_older_branch(&self, shard: ShardId, since: Epoch) -> bool {
         let is_older = |(on, epoch): &(ShardId, Epoch)| *on == shard && *epoch < since;
         let sessions = self.sessions.lock();
         sessions.by_id.values().any(|entry| entry.branches.lock().iter().any(is_older))
     }
 
-    /// Whether a transaction is on any shard since before an epoch; one that `writing`, if only such count.
+    /// Whether any transaction has a branch from before `since`. With `writing`, only writers
+    /// count.
     pub fn has_older_transaction(&self, since: Epoch, writing: bool) -> bool {
         let is_older = |(_, epoch): &(ShardId, Epoch)| *epoch < since;
         let sessions = self.sessions.lock();
@@ -185,8 +186,7 @@ impl Registry {
         })
     }
 
-    /// Tells every session that the proxy is about to end: it leaves when it is idle and
-    /// outside a transaction.
+    /// Tells every session to disconnect once it is idle and outside a transaction.
     pub fn drain(&self) {
         let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
         for entry in entries {
@@ -194,7 +194,7 @@ impl Registry {
         }
     }
 
-    /// All sessions, by id; `name` names a shard.
+    /// Lists all sessions by id. `name` maps a shard id to its name.
     pub fn list(&self, name: impl Fn(ShardId) -> String) -> Vec<SessionView> {
         let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
         entries.iter().map(|entry| entry.view(&name)).collect()
@@ -221,7 +221,7 @@ impl Sessions {
 }
 
 impl SessionEntry {
-    /// Whether its transaction writes or locks rows.
+    /// Whether the session's transaction writes or locks rows.
     pub fn is_writing(&self) -> bool {
         self.writing.load(Ordering::SeqCst)
     }
@@ -232,10 +232,10 @@ impl SessionEntry {
         }
     }
 
-    /// Whether temporary tables and named locks keep connections of the session.
+    /// Records whether temporary tables and named locks pin backend connections.
     pub(crate) fn set_pins(&self, tables: bool, locks: bool) {
         let pins = (u8::from(tables) * TABLES) | (u8::from(locks) * LOCKS);
-        // Nobody else writes it.
+        // Only the session's own task writes this field.
         if self.pins.load(Ordering::Relaxed) != pins {
             self.pins.store(pins, Ordering::Relaxed);
         }
@@ -274,12 +274,12 @@ impl Drop for Registration {
 }
 
 impl SessionEntry {
-    /// Who is connected, once known.
+    /// Sets the user name after authentication.
     pub fn set_user(&self, user: &str) {
         self.activity.lock().user = user.to_owned();
     }
 
-    /// The client turns out to be at another address than the connection's other end.
+    /// Sets the client's address, if it differs from the socket's peer (PROXY protocol).
     pub fn set_host(&self, host: String) {
         self.activity.lock().host = host;
     }
@@ -289,12 +289,12 @@ impl SessionEntry {
         self.activity.lock().user.clone()
     }
 
-    /// The current database.
+    /// Sets the current database.
     pub fn set_database(&self, database: Option<&str>) {
         self.activity.lock().database = database.map(str::to_owned);
     }
 
-    /// A command begins; the statement's text is kept in part.
+    /// Records the start of a command, truncating the statement text.
     pub fn begin(&self, command: &'static str, statement: &[u8], now: Instant) {
         let mut activity = self.activity.lock();
         activity.command = command;
@@ -304,19 +304,19 @@ impl SessionEntry {
         activity.statement.extend_from_slice(&statement[..cut]);
     }
 
-    /// The shards that the session's transaction is on, with epochs that are not newer.
+    /// Sets the transaction's shards, each with an epoch no newer than its branch there.
     pub fn set_branches(&self, branches: &[(ShardId, Epoch)]) {
         let mut known = self.branches.lock();
         known.clear();
         known.extend_from_slice(branches);
     }
 
-    /// What the running statement waits for; empty for the shards.
+    /// Sets what the running statement is waiting for; empty when it waits for shards.
     pub fn set_state(&self, state: impl Into<Cow<'static, str>>) {
         self.activity.lock().state = state.into();
     }
 
-    /// The session waits for its next command.
+    /// Marks the session as waiting for its next command.
     pub fn idle(&self, now: Instant) {
         let mut activity = self.activity.lock();
         activity.command = SLEEP;
@@ -341,21 +341,21 @@ impl SessionEntry {
     }
 }
 
-/// What has been asked of a session from outside.
+/// The kind of kill requested for a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kill {
-    /// Give up the running statement.
+    /// KILL QUERY: abort the running statement.
     Query,
-    /// Give up the connection.
+    /// KILL CONNECTION: close the connection.
     Connection,
 }
 
-/// The switch by which a session is killed or told to leave. Many may throw it; only the
-/// session's own task waits for it, so that waiting costs no lock.
+/// Signals a kill or a drain to a session. Any task may trigger it, but only the session's own task
+/// waits on it, so waiting needs no lock.
 #[derive(Debug, Default)]
 pub struct KillSwitch {
     state: AtomicU8,
-    /// The query is killed since its transaction is in a deadlock.
+    /// Whether the query was killed because its transaction is a deadlock victim.
     deadlock: AtomicBool,
     draining: AtomicBool,
     waiting: AtomicWaker,
@@ -366,7 +366,7 @@ const KILL_QUERY: u8 = 1;
 const KILL_CONNECTION: u8 = 2;
 
 impl KillSwitch {
-    /// Throws the switch.
+    /// Requests a kill and wakes the session.
     pub fn throw(&self, kill: Kill) {
         let state = match kill {
             Kill::Query => KILL_QUERY,
@@ -376,29 +376,29 @@ impl KillSwitch {
         self.waiting.wake();
     }
 
-    /// Throws it for the running statement, whose transaction is to end.
+    /// Kills the running statement and marks its transaction as a deadlock victim.
     pub fn throw_deadlock(&self) {
         self.deadlock.store(true, Ordering::SeqCst);
         self.throw(Kill::Query);
     }
 
-    /// Whether the statement's transaction is to end because of a deadlock.
+    /// Whether the transaction is a deadlock victim and must roll back.
     pub fn is_deadlock(&self) -> bool {
         self.deadlock.load(Ordering::SeqCst)
     }
 
-    /// The proxy is about to end.
+    /// Signals that the proxy is shutting down.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         self.waiting.wake();
     }
 
-    /// Whether the proxy is about to end.
+    /// Whether the proxy is shutting down.
     pub fn is_draining(&self) -> bool {
         self.draining.load(Ordering::SeqCst)
     }
 
-    /// What has been asked for, if anything.
+    /// Returns the pending kill request, if any.
     pub fn state(&self) -> Option<Kill> {
         match self.state.load(Ordering::SeqCst) {
             KILL_NONE => None,
@@ -407,7 +407,7 @@ impl KillSwitch {
         }
     }
 
-    /// A statement begins: a KILL QUERY that came while the session was idle is void.
+    /// Clears a KILL QUERY that arrived while the session was idle. Call when a statement starts.
     pub fn rearm(&self) {
         if self.state.load(Ordering::Relaxed) == KILL_QUERY {
             self.deadlock.store(false, Ordering::SeqCst);
@@ -416,7 +416,7 @@ impl KillSwitch {
         }
     }
 
-    /// Has `cx` woken at the next throw or drain. The state is to be looked at afterwards.
+    /// Registers `cx` to be woken by the next kill or drain. Check the state afterwards.
     pub fn watch(&self, cx: &Context<'_>) {
         self.waiting.register(cx.waker());
     }
@@ -430,7 +430,7 @@ impl KillSwitch {
         .await;
     }
 
-    /// Waits until the switch is thrown. Cancel-safe.
+    /// Waits for any kill request. Cancel-safe.
     pub async fn thrown(&self) -> Kill {
         std::future::poll_fn(|cx| {
             self.watch(cx);

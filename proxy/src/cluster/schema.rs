@@ -1,5 +1,5 @@
-//! Definitions read back from a shard's `information_schema` after a schema change, as
-//! the catalog keeps them. Pure: the queries' texts, and their rows to catalog types.
+//! Reads table definitions from a shard's `information_schema` after a schema change. No I/O: this
+//! builds the queries and converts their rows to catalog types.
 
 use super::schema;
 use shardline_backend::TextResult;
@@ -20,7 +20,7 @@ pub(crate) struct Definition {
     pub(crate) columns: Vec<Column>,
     /// The primary key first, then the other unique keys.
     pub(crate) unique_keys: Vec<UniqueKey>,
-    /// Index into `columns`.
+    /// Index of the AUTO_INCREMENT column in `columns`.
     pub(crate) auto_increment: Option<usize>,
 }
 
@@ -71,8 +71,7 @@ pub(crate) fn collation_sql(database: &str) -> String {
     )
 }
 
-/// The definition from the rows of both queries; None when the table has no columns,
-/// that is, when it does not exist.
+/// Builds a definition from the rows of both queries; `None` if the table does not exist.
 pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<Definition> {
     if columns.is_empty() {
         return None;
@@ -106,7 +105,7 @@ pub(crate) fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<De
     let mut unique_keys: Vec<UniqueKey> = Vec::new();
     for row in keys {
         let mut values = row.into_iter();
-        // A key part that is an expression has no column name; such a key pins nothing.
+        // A functional key part has no column name, so such a key is useless for routing.
         let (Some(name), column) = (values.next().flatten(), values.next().flatten()) else {
             continue;
         };
@@ -126,7 +125,7 @@ pub(crate) fn texts(result: TextResult) -> Vec<schema::TextRow> {
     result.rows.into_iter().map(row).collect()
 }
 
-/// The query by which a shard's warnings are fetched.
+/// The query that fetches a shard's warnings.
 pub(crate) const WARNINGS_SQL: &[u8] = b"SHOW WARNINGS";
 
 pub(crate) fn full_name(table: &TableName) -> String {

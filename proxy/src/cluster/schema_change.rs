@@ -1,6 +1,6 @@
-//! Schema changes over the shards, as jobs of the cluster: written into the catalog before the first shard is
-//! touched, driven by one proxy, and taken over by another when that one is gone. Sessions ask for them
-//! and wait; what is asked for is in `session/ddl`. Modules in reading order.
+//! Runs schema changes on all shards as cluster jobs. A change is recorded in the catalog before
+//! any shard is modified, is driven by one proxy, and is taken over by another if that proxy fails.
+//! Sessions submit changes and wait for them. Modules are listed in reading order.
 
 mod settings;
 
@@ -26,37 +26,36 @@ use shardline_model::id::{Incarnation, MoveId};
 use std::{sync::Arc, time::Instant};
 use tokio::{runtime::Handle, sync::oneshot};
 
-/// What a proxy keeps about schema changes.
+/// A proxy's state for schema changes.
 pub(crate) struct SchemaChanges {
-    /// Where they are driven: beside the sessions, which may end before them.
+    /// The runtime for drivers, which may outlive the requesting sessions.
     background: Handle,
-    /// Those that are driven here.
+    /// The changes that this proxy is driving.
     running: JobSet<MoveId>,
     /// Cloned by each task that is between proposing a schema change and calling [`begin`].
     proposers: Arc<()>,
-    /// Held for reading while shards may have different schemas: no commit barrier is followed then.
+    /// Read-locked while shard schemas may differ; commit barriers are not acknowledged then.
     pub(crate) at_rest: Arc<tokio::sync::RwLock<()>>,
 }
 
-/// How a schema change has ended: what the first shard had to say of it, or the error for the client.
+/// The result of a schema change: the first shard's warnings, or the error for the client.
 pub(crate) type Ended = Result<TextResult, SqlError>;
 
-/// A session's side of one.
+/// The requesting session's handle to a schema change.
 pub(crate) struct Asked {
-    /// How it ends.
+    /// Receives the result.
     pub(crate) ended: oneshot::Receiver<Ended>,
     control: Arc<JobControl>,
 }
 
 impl Asked {
-    /// It is given up where that is still possible.
+    /// Cancels the change if that is still possible.
     pub(crate) fn give_up(&self) {
         self.control.cancel();
     }
 }
 
 impl SchemaChanges {
-    /// Nothing is driven yet.
     pub(crate) fn new() -> Self {
         Self {
             background: Handle::current(),
@@ -66,14 +65,14 @@ impl SchemaChanges {
         }
     }
 
-    /// Returns a guard to hold from the proposal of a schema change until [`begin`]. In between the
-    /// change is in the catalog without a driver, and would be taken for an abandoned one.
+    /// Returns a guard to hold from proposing a schema change until [`begin`]. In between, the
+    /// change is in the catalog without a driver and would otherwise look abandoned.
     pub(crate) fn proposing(&self) -> Arc<()> {
         self.proposers.clone()
     }
 }
 
-/// Drives a schema change that a session has begun; open transactions are waited for until the deadline.
+/// Starts driving a session's schema change. It waits for open transactions until `deadline`.
 pub(crate) fn begin(shared: &Arc<Shared>, id: MoveId, me: Incarnation, deadline: Instant) -> Asked {
     let (told, ended) = oneshot::channel();
     let Some(job) = shared.schema_changes.running.start(id) else {

@@ -3,15 +3,15 @@
 use metrics::{Counter, counter};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The whole: a share of one is written as so many.
+/// The fixed-point representation of a ratio of 1.
 pub(crate) const WHOLE: u64 = 1_000_000;
 
-/// A share of reads, in millionths.
+/// A fraction of reads, in millionths.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Share(u64);
 
 impl Share {
-    /// That of a number from 0 to 1.
+    /// Parses a number from 0 to 1, or DEFAULT.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let text = text.trim().trim_matches(['\'', '"']);
         if text.eq_ignore_ascii_case("default") {
@@ -28,13 +28,13 @@ impl std::fmt::Display for Share {
     }
 }
 
-/// What a proxy's checks have found.
+/// A proxy's self-check ratio and results.
 pub(crate) struct SelfChecks {
-    /// The share of sessions that have set none.
+    /// The ratio for sessions that have not set one.
     share: AtomicU64,
-    /// Grows by the share with each read; each whole is a read to be checked.
+    /// Grows by the ratio with each read. A read is checked when this passes a whole number.
     due: AtomicU64,
-    /// Reads that were checked, and those whose answers differed, for SHOW STATUS.
+    /// The number of checked reads and of mismatches, for SHOW STATUS.
     pub(crate) checked: AtomicU64,
     pub(crate) different: AtomicU64,
     pub(crate) counted: [Counter; 3],
@@ -62,7 +62,7 @@ impl SelfChecks {
         self.share.store(share.0, Ordering::Relaxed);
     }
 
-    /// Whether the next read is one of those to be checked.
+    /// Whether the next read is to be checked.
     pub(crate) fn is_due(&self, share: Share) -> bool {
         share.0 > 0 && {
             let before = self.due.fetch_add(share.0, Ordering::Relaxed);

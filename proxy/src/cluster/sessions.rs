@@ -1,4 +1,4 @@
-//! The sessions of the whole cluster: each proxy knows its own, and asks the others for theirs.
+//! Cluster-wide session listing and KILL. Each proxy tracks its own sessions and queries the rest.
 
 use super::{
     context::Shared,
@@ -9,9 +9,9 @@ use crate::error::SqlError;
 use shardline_model::id::ProxyId;
 use std::time::Duration;
 
-/// What another proxy is asked. It answers with its own sessions alone.
+/// The query sent to other proxies; each returns only its own sessions.
 const QUESTION: &str = "SHOW SESSIONS";
-/// How long another proxy may take: somebody looks at the list.
+/// Timeout for another proxy's response; short, because a user is waiting.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 impl Shared {
@@ -21,12 +21,12 @@ impl Shared {
         self.registry.list(|shard| catalog.shard_name(shard))
     }
 
-    /// The sessions of the other proxies, and what is missing of them.
+    /// Returns the other proxies' sessions, and notes on those that could not be listed.
     pub(crate) async fn sessions_elsewhere(&self) -> (Vec<SessionView>, Vec<String>) {
         let answers = match self.ask_others(QUESTION, PATIENCE).await {
             Ok(answers) => answers,
             Err(error) => {
-                let missing = format!("sessions of other proxies are left out: {error}");
+                let missing = format!("cannot list the sessions of other proxies: {error}");
                 return (Vec::new(), vec![missing]);
             }
         };
@@ -34,18 +34,20 @@ impl Shared {
         for answer in answers {
             let rows = answer.rows.and_then(|rows| {
                 let read: Option<Vec<SessionView>> = rows.into_iter().map(read).collect();
-                read.ok_or_else(|| "it answers in another form".to_owned())
+                read.ok_or_else(|| "unexpected response format".to_owned())
             });
             match rows {
                 Ok(theirs) => sessions.extend(theirs.into_iter().filter(|one| !is_question(one))),
-                Err(reason) => missing
-                    .push(format!("sessions of proxy {} are left out: {reason}", answer.address)),
+                Err(reason) => missing.push(format!(
+                    "cannot list the sessions of proxy {}: {reason}",
+                    answer.address
+                )),
             }
         }
         (sessions, missing)
     }
 
-    /// KILL of a session that is not here. `user`: whose it must be; None for anybody's.
+    /// Kills a session on another proxy. If `user` is given, the session must belong to that user.
     pub(crate) async fn kill_elsewhere(
         &self,
         id: u64,
@@ -79,12 +81,12 @@ impl Shared {
     }
 }
 
-/// Whether a session is that of a proxy that asks for this list.
+/// Whether a session is another proxy's request for the session list.
 pub(crate) fn is_question(session: &SessionView) -> bool {
     session.user == PEER_USER && session.statement == QUESTION.as_bytes()
 }
 
-/// A row of SHOW SESSIONS.
+/// Parses a row of SHOW SESSIONS.
 fn read(row: Vec<Option<String>>) -> Option<SessionView> {
     let mut values = row.into_iter();
     let mut next = || values.next();

@@ -1,4 +1,4 @@
-//! Reads the result of one of the proxy's own queries row by row.
+//! Streams the result of one of the proxy's internal queries row by row.
 
 use crate::error::failure::{BackendFailure, server_error};
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use shardline_wire::{
     response::{self, ERR},
 };
 
-/// Sends a query and reads its answer up to the first row.
+/// Sends a query and reads its response up to the first row.
 pub(crate) async fn open_rows(
     connection: &mut BackendConnection,
     sql: &str,
@@ -27,7 +27,7 @@ pub(crate) async fn open_rows(
     Ok(())
 }
 
-/// The next row; None is the end.
+/// Returns the next row, or `None` at the end.
 pub(crate) async fn next_row(
     connection: &mut BackendConnection,
 ) -> Result<Option<Bytes>, BackendFailure> {

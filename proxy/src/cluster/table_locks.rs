@@ -1,5 +1,5 @@
-//! Locks on tables, as a proxy sees them beside its sessions: when everybody keeps to one, and when one is
-//! over. What they mean for statements is in `session/locked.rs`.
+//! Proxy-wide handling of table locks: waits until all proxies honor a lock, or until a lock is
+//! released. Sessions implement the effect of locks on statements.
 
 use super::{context::Shared, registry::Registry};
 use shardline_meta_client::rpc::{ClusterStatus, IncarnationState};
@@ -11,26 +11,26 @@ use shardline_model::{
 };
 use std::time::{Duration, Instant};
 
-/// How long a lock stands before all proxies keep to it, until it is given up for a while: what it waits for
-/// may wait for what it keeps off.
+/// How long to wait for all proxies to honor a lock before releasing it temporarily. The
+/// transactions it waits for may themselves be waiting for statements that it blocks.
 const SETTLE_MAX: Duration = Duration::from_millis(500);
-/// Between two looks at the proxies.
+/// Initial interval between checks of the proxies' acknowledgments.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// How often it is looked whether a holder is gone.
+/// Interval between checks of whether a lock's holder has failed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A lock as it was seen.
+/// Identifies an observed lock by its holder and epoch.
 pub(crate) type SeenLock = (LockHolder, Epoch);
 
-/// Whether a transaction here keeps this proxy from acknowledging a lock.
+/// Whether a local transaction keeps this proxy from acknowledging a lock.
 pub(crate) fn is_hindered(lock: &TableLock, registry: &Registry) -> bool {
     let excludes_readers = lock.tables.values().any(|mode| *mode == LockMode::Write);
     registry.has_older_transaction(lock.since, !excludes_readers)
 }
 
-/// Until no statement and no transaction that the lock excludes is under way anywhere: true. False when that
-/// takes too long. The caller holds no catalog. Cancel-safe.
+/// Waits until no proxy runs a statement or transaction that the lock excludes. Returns false on
+/// timeout. The caller must not hold a catalog. Cancel-safe.
 pub(crate) async fn settled(shared: &Shared, since: Epoch) -> bool {
     let deadline = Instant::now() + SETTLE_MAX;
     let mut pause = PAUSE_MIN;
@@ -47,8 +47,8 @@ pub(crate) async fn settled(shared: &Shared, since: Epoch) -> bool {
     }
 }
 
-/// What is not confirmed may miss a lease that was given since. An incarnation that is over but not fenced may
-/// have sent what is still to come.
+/// Whether all proxies honor the epoch `since`. An unconfirmed status may miss a new lease, and an
+/// ended but unfenced incarnation may still have statements in flight.
 fn all_keep_to(status: &ClusterStatus, since: Epoch) -> bool {
     status.confirmed
         && status.epoch >= since
@@ -56,7 +56,8 @@ fn all_keep_to(status: &ClusterStatus, since: Epoch) -> bool {
         && status.leases.iter().all(|lease| lease.acknowledged.is_some_and(|epoch| epoch >= since))
 }
 
-/// Until none of these locks stands: true; false at the deadline. The caller holds no catalog. Cancel-safe.
+/// Waits until all `locks` are released; false at `deadline`. The caller must not hold a catalog.
+/// Cancel-safe.
 pub(crate) async fn released(shared: &Shared, locks: &[SeenLock], deadline: Instant) -> bool {
     let mut epochs = shared.meta.subscribe();
     let mut look_at = Instant::now() + LOOK_INTERVAL;
@@ -84,7 +85,7 @@ fn stands(catalog: &Catalog, (holder, since): &SeenLock) -> bool {
     catalog.table_locks.get(holder).is_some_and(|lock| lock.since == *since)
 }
 
-/// Gives up what a proxy has held that is gone, and of which no shard takes anything any more.
+/// Releases a table lock if its holder's proxy has failed and been fenced.
 async fn free_if_gone(shared: &Shared, (holder, since): &SeenLock) {
     let Ok(status) = shared.meta.cluster_status().await else { return };
     if !status.confirmed {
@@ -98,8 +99,8 @@ async fn free_if_gone(shared: &Shared, (holder, since): &SeenLock) {
     if is_gone {
         let change = Change::UnlockTables { holder: *holder, since: *since };
         match shared.meta.propose(change).await {
-            Ok(_) => tracing::warn!(%holder, "table locks of a proxy that is gone were given up"),
-            Err(error) => tracing::debug!(%error, "table locks cannot be given up"),
+            Ok(_) => tracing::warn!(%holder, "released the table locks of a failed proxy"),
+            Err(error) => tracing::debug!(%error, "cannot release table locks"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who may log in: the catalog's users, and other proxies.
+//! Authentication of the catalog's users and of peer proxies.
 
 use super::peers::PEER_USER;
 use shardline_model::catalog::Catalog;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 /// The accounts of a catalog.
 pub(crate) struct CatalogUsers {
     pub(crate) catalog: Arc<Catalog>,
-    /// Of [`PEER_USER`].
+    /// The verifiers of [`PEER_USER`]; `None` disables peer logins.
     pub(crate) peer: Option<Verifiers>,
 }
 
@@ -24,7 +24,7 @@ impl Authenticator for CatalogUsers {
         match Verifiers::parse(&user.native_verifier, user.sha2_verifier.as_bytes()) {
             Ok(verifiers) => Some(verifiers),
             Err(error) => {
-                tracing::error!(user = user.name, %error, "the catalog's verifiers cannot be read");
+                tracing::error!(user = user.name, %error, "cannot parse the user's password verifiers");
                 None
             }
         }

@@ -1,6 +1,6 @@
-//! The threads that serve sessions. Each has an event loop of its own, and a session stays
-//! on the thread it was given: its client's socket and the backend connections it uses wake
-//! the same thread. Nothing is stolen between threads, so no statement pays for waking one.
+//! The session threads. Each has its own event loop, and a session stays on one thread, so its
+//! client socket and backend connections wake the same thread. There is no work stealing, so no
+//! statement pays for a cross-thread wake-up.
 
 use shardline_backend::WorkerId;
 use shardline_base::Shutdown;
@@ -14,10 +14,10 @@ use std::{
 };
 use tokio::runtime::{Builder, Handle};
 
-/// Threads at most: more than any machine has use for.
+/// Maximum number of threads; more than any machine needs.
 pub(crate) const WORKERS_MAX: usize = 1_024;
 
-/// All threads of a proxy. Dropping them tells them to end.
+/// All session threads of a proxy. Dropping this signals them to stop.
 #[derive(Debug)]
 pub(crate) struct Workers {
     workers: Vec<Worker>,
@@ -31,7 +31,7 @@ struct Worker {
     thread: thread::JoinHandle<()>,
 }
 
-/// A session's place on a thread; left when dropped.
+/// Counts a session toward a thread's load until dropped.
 #[derive(Debug)]
 pub(crate) struct Seat {
     worker: WorkerId,
@@ -39,7 +39,7 @@ pub(crate) struct Seat {
 }
 
 impl Seat {
-    /// The thread.
+    /// Returns the thread's id.
     pub(crate) fn worker(&self) -> WorkerId {
         self.worker
     }
@@ -55,7 +55,7 @@ impl Workers {
     /// Starts `count` threads (at least one, at most [`WORKERS_MAX`]).
     ///
     /// # Errors
-    /// The system gives no thread or no event queue.
+    /// The system cannot create a thread or an event queue.
     pub(crate) fn start(count: usize) -> io::Result<Self> {
         let stop = Shutdown::new();
         let mut workers = Vec::new();
@@ -65,10 +65,10 @@ impl Workers {
         Ok(Self { workers, stop })
     }
 
-    /// A place on the thread with the fewest sessions, and that thread's runtime.
+    /// Assigns a session to the least loaded thread, and returns that thread's runtime.
     pub(crate) fn seat(&self) -> (Seat, &Handle) {
         let load = |number: &usize| self.workers[*number].sessions.load(Ordering::Relaxed);
-        // There is always a first one: `start` makes at least one.
+        // `start` creates at least one worker.
         let number = (0..self.workers.len()).min_by_key(load).unwrap_or(0);
         let worker = &self.workers[number];
         worker.sessions.fetch_add(1, Ordering::Relaxed);
@@ -76,7 +76,7 @@ impl Workers {
         (seat, &worker.handle)
     }
 
-    /// Ends the threads. What still runs on them is dropped. Blocks until they have ended.
+    /// Stops the threads, dropping their remaining tasks, and blocks until they exit.
     pub(crate) fn stop(mut self) {
         self.stop.trigger();
         for worker in self.workers.drain(..) {
@@ -101,7 +101,7 @@ impl Worker {
             .enable_io()
             .enable_time()
             .build()?;
-        // It ends with the runtime, behind all sessions.
+        // The outbox task ends with the runtime, after all sessions.
         runtime.spawn(shardline_wire::outbox::run());
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new()

@@ -1,4 +1,4 @@
-//! Errors about accounts and what they may do, with the servers' own words.
+//! Account and privilege errors, worded as the servers word them.
 
 use super::{RetryClass, SqlError};
 
@@ -7,7 +7,7 @@ impl SqlError {
         Self::new(number, state, metric, RetryClass::Never, text)
     }
 
-    /// A right on a table is missing: `command` is what it is called.
+    /// A table privilege is missing; `command` is its name.
     pub fn denied_on_table(
         command: &str,
         account: (&str, &str),
@@ -45,13 +45,13 @@ impl SqlError {
         Self::of_accounts(1356, b"HY000", "access_denied", text)
     }
 
-    /// A right on a database is missing.
+    /// A database privilege is missing.
     pub fn denied_on_database(user: &str, database: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'%' to database '{database}'");
         Self::of_accounts(1044, b"42000", "access_denied", text)
     }
 
-    /// A right on everything is missing.
+    /// A global privilege is missing.
     pub fn denied_everywhere(privileges: &[&str]) -> Self {
         let text = format!(
             "Access denied; you need (at least one of) the {} privilege(s) for this operation",
@@ -60,29 +60,29 @@ impl SqlError {
         Self::of_accounts(1227, b"42000", "access_denied", text)
     }
 
-    /// Somebody grants on everything who may not.
+    /// A global GRANT by a user who is not allowed to issue it.
     pub fn denied_to_grant(user: &str, host: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'{host}' (using password: YES)");
         Self::of_accounts(1045, b"28000", "access_denied", text)
     }
 
-    /// CREATE, ALTER, DROP or RENAME USER of accounts that are there, or are not.
+    /// CREATE, ALTER, DROP or RENAME USER failed because accounts already exist or are missing.
     pub fn account_operation_failed(operation: &str, users: &[String]) -> Self {
         let users: Vec<String> = users.iter().map(|user| format!("'{user}'@'%'")).collect();
         let text = format!("Operation {operation} failed for {}", users.join(","));
         Self::of_accounts(1396, b"HY000", "account_operation_failed", text)
     }
 
-    /// GRANT to an account that there is not, without a password for it.
+    /// GRANT to an account that does not exist, without a password to create it.
     pub fn no_such_account() -> Self {
         let text = "Can't find any matching row in the user table";
         Self::of_accounts(1133, b"28000", "no_such_account", text.into())
     }
 
-    /// Accounts that others change all the time.
+    /// An account change could not be stored, for example because of concurrent changes.
     pub fn accounts_not_changed(reason: &str) -> Self {
         let text = format!(
-            "Accounts were not changed: {reason}. Look at SHOW GRANTS, and send the statement again"
+            "Accounts were not changed: {reason}. Check SHOW GRANTS, then retry the statement"
         );
         Self::new(1105, b"HY000", "accounts_not_changed", RetryClass::Unknown, text)
     }
@@ -90,19 +90,19 @@ impl SqlError {
 
 /// Errors about roles.
 impl SqlError {
-    /// A role that there is not, or that the account does not have.
+    /// A role that does not exist or is not granted to the account.
     pub fn invalid_role(name: &str) -> Self {
         let text = format!("Invalid role specification `{name}`");
         Self::of_accounts(1959, b"OP000", "invalid_role", text)
     }
 
-    /// A role that would have itself.
+    /// A grant that would make a role a member of itself.
     pub fn role_of_itself(role: &str, to: &str) -> Self {
         let text = format!("Cannot grant role '{role}' to: '{to}'.");
         Self::of_accounts(1961, b"HY000", "role_of_itself", text)
     }
 
-    /// GRANT or REVOKE of a role by somebody who may not.
+    /// GRANT or REVOKE of a role by a user who may not administer it.
     pub fn denied_to_grant_roles(user: &str, host: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'{host}'");
         Self::of_accounts(1698, b"28000", "access_denied", text)
@@ -114,13 +114,13 @@ impl SqlError {
         Self::of_accounts(1962, b"HY000", "role_not_granted", text)
     }
 
-    /// The password is right, and nobody may log in as the account.
+    /// The password is correct, but the account is locked.
     pub fn account_locked() -> Self {
         let text = "Access denied, this account is locked";
         Self::of_accounts(4151, b"HY000", "account_locked", text.into())
     }
 
-    /// The password is right, and the connection is not as REQUIRE wants it.
+    /// The password is correct, but the connection does not satisfy the account's REQUIRE clause.
     pub fn connection_not_as_required(user: &str, host: &str) -> Self {
         let text = format!("Access denied for user '{user}'@'{host}' (using password: YES)");
         Self::of_accounts(1045, b"28000", "connection_not_as_required", text)

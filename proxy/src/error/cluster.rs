@@ -4,7 +4,7 @@ use super::number;
 use super::{RetryClass, SqlError};
 
 impl SqlError {
-    /// A shard that cannot be reached: nothing of the statement was done there.
+    /// A shard is unreachable; the statement did not run on it.
     pub fn shard_unreachable(shard: &str, reason: &str) -> Self {
         Self::new(
             1429,
@@ -12,13 +12,13 @@ impl SqlError {
             "shard_unreachable",
             RetryClass::Statement,
             format!(
-                "Shard {shard} cannot be reached: {reason}. Nothing was done there; statements \
-                 for other shards go on. Try again when it is back (SHOW SHARDS)"
+                "Shard {shard} is unreachable: {reason}. The statement did not run there; other \
+                 shards are unaffected. Retry when the shard is back (see SHOW SHARDS)"
             ),
         )
     }
 
-    /// KILL of a session whose proxy does not answer.
+    /// KILL of a session whose proxy does not respond.
     pub fn proxy_unreachable(id: u64, reason: &str) -> Self {
         Self::new(
             1429,
@@ -26,13 +26,13 @@ impl SqlError {
             "proxy_unreachable",
             RetryClass::Statement,
             format!(
-                "The proxy of thread {id} cannot be asked: {reason}. Try again, or connect to it (shardline status \
-                 lists the proxies)"
+                "The proxy that owns thread {id} is unreachable: {reason}. Retry, or connect to \
+                 that proxy directly (`shardline status` lists the proxies)"
             ),
         )
     }
 
-    /// A transaction over several shards has written what could not be undone if it must be.
+    /// A distributed transaction wrote something that could not be compensated.
     pub fn not_undoable(reason: &str, advice: &str) -> Self {
         Self::new(
             number::NOT_SUPPORTED,
@@ -40,13 +40,12 @@ impl SqlError {
             "not_undoable",
             RetryClass::Never,
             format!(
-                "A transaction that writes on several shards must be able to undo what it wrote: \
-                 {reason}. {advice}"
+                "A distributed transaction must be able to undo its writes: {reason}. {advice}"
             ),
         )
     }
 
-    /// Whether another shard could be asked instead.
+    /// Whether the shard was unreachable, so that another shard could be tried.
     pub fn is_unreachable_shard(&self) -> bool {
         self.metric == "shard_unreachable"
     }
@@ -58,12 +57,11 @@ impl SqlError {
             b"08001",
             "shard_unreachable",
             RetryClass::Statement,
-            "No shard can be asked: the cluster has none. Add one with `shardline up` or              cluster.yaml"
-                .into(),
+            "The cluster has no shards. Add one with `shardline up` or in cluster.yaml".into(),
         )
     }
 
-    /// All connections of a shard's pool stayed busy.
+    /// No connection in a shard's pool became free.
     pub fn shard_busy(shard: &str, reason: &str) -> Self {
         Self::new(
             1040,
@@ -71,21 +69,21 @@ impl SqlError {
             "shard_busy",
             RetryClass::Statement,
             format!(
-                "Too many connections: shard {shard} is busy: {reason}. Nothing was done there; \
-                 try again, or raise limits.shard_connections_max"
+                "Too many connections: shard {shard} is busy: {reason}. The statement did not \
+                 run there; retry, or raise limits.shard_connections_max"
             ),
         )
     }
 
-    /// A backend was lost after the statement was sent and outside a transaction.
+    /// A backend connection was lost outside a transaction, after the statement was sent.
     pub fn shard_lost(shard: &str, reason: &str, wrote: bool) -> Self {
         let (retry, consequence) = if wrote {
             (
                 RetryClass::Unknown,
-                "It is not known whether its change was made: look before sending it again",
+                "The change may or may not have been applied; check before retrying",
             )
         } else {
-            (RetryClass::Statement, "It changed nothing and may be sent again")
+            (RetryClass::Statement, "No data was changed; the statement can be retried")
         };
         Self::new(
             1158,
@@ -98,7 +96,7 @@ impl SqlError {
         )
     }
 
-    /// A backend was lost that held a part of the open transaction.
+    /// A backend connection that held a branch of the open transaction was lost.
     pub fn transaction_lost(shard: &str, reason: &str) -> Self {
         Self::new(
             number::LOCK_DEADLOCK,
@@ -106,13 +104,13 @@ impl SqlError {
             "transaction_lost",
             RetryClass::Transaction,
             format!(
-                "Transaction rolled back: lost connection to shard {shard}: {reason}. Nothing of \
-                 it remains; try restarting transaction"
+                "Transaction rolled back: lost connection to shard {shard}: {reason}. No changes \
+                 were committed; try restarting transaction"
             ),
         )
     }
 
-    /// COMMIT was sent to the shard that was written, and no answer came.
+    /// The only shard that the transaction wrote did not respond to COMMIT.
     pub fn commit_unknown(shard: &str, reason: &str) -> Self {
         Self::new(
             1180,
@@ -120,13 +118,13 @@ impl SqlError {
             "commit_unknown",
             RetryClass::Unknown,
             format!(
-                "Got no answer to COMMIT from shard {shard}: {reason}. The transaction is either \
-                 whole or absent there: look before running it again"
+                "No response to COMMIT from shard {shard}: {reason}. The transaction either \
+                 committed in full or rolled back; check which before retrying"
             ),
         )
     }
 
-    /// The transaction was chosen to end a deadlock over several shards.
+    /// The transaction was chosen as the victim of a cross-shard deadlock.
     pub fn deadlock() -> Self {
         Self::new(
             number::LOCK_DEADLOCK,
@@ -145,27 +143,27 @@ impl SqlError {
             "transaction_aborted",
             RetryClass::Transaction,
             format!(
-                "Transaction {xid} rolled back on all shards: {why}. Nothing of it remains; try \
-                 restarting transaction"
+                "Transaction {xid} rolled back on all shards: {why}. None of its changes remain; \
+                 try restarting transaction"
             ),
         )
     }
 
-    /// Whether another transaction was in the way, or a connection was lost, and nothing of this one remains.
+    /// Whether a conflict or a lost connection rolled the whole transaction back.
     pub(crate) fn leaves_nothing(&self) -> bool {
         ["transaction_aborted", "stands_on_undecided", "transaction_lost"].contains(&self.metric)
     }
 
-    /// A shard that lacks what a transaction over several shards takes.
+    /// A shard does not meet the requirements for distributed transactions.
     pub fn shard_not_ready(shard: &str, reason: &str) -> Self {
         Self::not_supported(
-            format!("shard {shard} takes no part in transactions over several shards: {reason}"),
-            "change that on its server, or write on one shard in a transaction; this one was \
-             rolled back",
+            format!("shard {shard} cannot take part in distributed transactions: {reason}"),
+            "fix this on the shard's server, or write to only one shard per transaction; this \
+             transaction was rolled back",
         )
     }
 
-    /// It is not known yet how a distributed transaction ended.
+    /// The outcome of a distributed transaction is in doubt.
     pub fn outcome_unknown(xid: &str) -> Self {
         Self::new(
             1180,
@@ -173,14 +171,14 @@ impl SqlError {
             "outcome_unknown",
             RetryClass::Unknown,
             format!(
-                "Got no answer to COMMIT of transaction {xid}. It will be whole on all shards or \
-                 absent on all: SHOW TRANSACTION STATUS '{xid}' tells which, once it is decided"
+                "No response to COMMIT of transaction {xid}. It will either commit on all shards \
+                 or roll back on all; SHOW TRANSACTION STATUS '{xid}' reports the outcome once \
+                 it is decided"
             ),
         )
     }
 
-    /// A row that a statement wrote belongs to an undecided transaction; the statement was
-    /// rolled back.
+    /// The statement wrote a row locked by an in-doubt transaction, and was rolled back.
     pub fn locked_by_transaction(shard: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
@@ -188,65 +186,65 @@ impl SqlError {
             "locked_by_transaction",
             RetryClass::Statement,
             format!(
-                "Lock wait timeout exceeded: a row on shard {shard} belongs to a transaction over \
-                 several shards that is not decided yet. The statement was rolled back; try \
-                 restarting transaction"
+                "Lock wait timeout exceeded: a row on shard {shard} is locked by an in-doubt \
+                 distributed transaction. The statement was rolled back; try restarting \
+                 transaction"
             ),
         )
     }
 
-    /// The same at COMMIT: the transaction was rolled back.
+    /// COMMIT found a conflict with an in-doubt transaction; this transaction was rolled back.
     pub fn stands_on_undecided(shard: &str) -> Self {
         Self::rolled_back(
             "stands_on_undecided",
             &format!(
-                "a row that it wrote or locked on shard {shard} belongs to a transaction over \
-                 several shards that is not decided yet"
+                "a row that it wrote or locked on shard {shard} is locked by an in-doubt \
+                 distributed transaction"
             ),
         )
     }
 
-    /// Asking about, or resolving, a transaction did not work.
+    /// A transaction could not be looked up or resolved.
     pub fn not_resolved(reason: &str) -> Self {
         Self::new(
             1105,
             b"HY000",
             "not_resolved",
             RetryClass::Never,
-            format!("{reason}. SHOW TRANSACTIONS lists those that are undecided or stuck"),
+            format!("{reason}. SHOW TRANSACTIONS lists in-doubt and stuck transactions"),
         )
     }
 
-    /// An operation on the cluster was not done.
+    /// A cluster operation failed.
     pub fn operation(reason: &str, hint: Option<&str>) -> Self {
         let hint = hint.map_or_else(String::new, |hint| format!(". Hint: {hint}"));
         let message = format!("{}{hint}", reason.trim_end_matches('.'));
         Self::new(1105, b"HY000", "operation", RetryClass::Never, message)
     }
 
-    /// Operations come as text.
+    /// Cluster operations cannot be issued as prepared statements.
     pub fn operation_not_prepared() -> Self {
         Self::not_supported(
-            "tables and procedures of the database shardline are not there for prepared statements",
-            "send the statement as text",
+            "tables and procedures in the shardline database cannot be used in prepared statements",
+            "send the statement as a plain text query",
         )
     }
 
-    /// More distributed transactions are undecided than a proxy keeps.
+    /// The proxy's limit on in-doubt distributed transactions is reached.
     pub fn too_many_undecided() -> Self {
         Self::rolled_back(
             "too_many_undecided",
-            "too many transactions over several shards wait for their decision (SHOW TRANSACTIONS)",
+            "too many distributed transactions are in doubt (see SHOW TRANSACTIONS)",
         )
     }
 
-    /// What ended a statement has ended its transaction too.
+    /// Converts a statement error into one that reports a rollback of the whole transaction.
     pub(crate) fn with_its_transaction(self) -> Self {
         match self.retry {
             RetryClass::Transaction => self,
             RetryClass::Never | RetryClass::Statement | RetryClass::Unknown => {
                 let why = format!(
-                    "a part of it was lost while a statement failed ({})",
+                    "one of its branches was lost when a statement failed ({})",
                     self.message_text()
                 );
                 Self::rolled_back("transaction_lost", &why)
@@ -265,25 +263,26 @@ impl SqlError {
         )
     }
 
-    /// A transaction locks more than one branch may.
+    /// A transaction exceeds the lock limit of one branch.
     pub fn too_many_locks(reason: &str) -> Self {
         Self::not_supported(reason, "COMMIT more often, or write fewer tables in one transaction")
     }
 
-    /// The proxy may not serve: its lease has ended.
+    /// The proxy has lost its lease and must not serve statements.
     pub fn no_lease() -> Self {
         Self::new(
             9101,
             b"08S01",
             "no_lease",
             RetryClass::Statement,
-            "SL9101 this proxy has lost its lease from the metadata service and does not serve \
-             until it has it back. Hint: connect to another proxy, or see `shardline status`"
+            "SL9101 this proxy has lost its lease from the metadata service and rejects \
+             statements until it acquires a new one. Hint: connect to another proxy, or check \
+             `shardline status`"
                 .into(),
         )
     }
 
-    /// The metadata service did not take a change.
+    /// The metadata service did not acknowledge a change.
     pub fn metadata_unavailable(operation: &str, reason: &str) -> Self {
         Self::new(
             9102,
@@ -291,13 +290,13 @@ impl SqlError {
             "metadata_unavailable",
             RetryClass::Unknown,
             format!(
-                "SL9102 {operation}: the metadata service did not answer: {reason}. Hint: \
-                 statements on data go on; see `shardline status`, then try again"
+                "SL9102 {operation}: the metadata service did not respond: {reason}. Hint: reads \
+                 and writes continue to work; check `shardline status`, then retry"
             ),
         )
     }
 
-    /// The sequence of a table gives no numbers.
+    /// A table's sequence rejected a request for AUTO_INCREMENT values.
     pub fn sequence_refused(reason: &str) -> Self {
         Self::new(
             1467,
@@ -308,7 +307,7 @@ impl SqlError {
         )
     }
 
-    /// The same error with where it happened and what else is so.
+    /// Appends the shard on which the error occurred, and the resulting state, to the message.
     #[must_use]
     pub fn on_shard(mut self, shard: &str, state: &str) -> Self {
         self.message.extend_from_slice(format!(" (on shard {shard}; {state})").as_bytes());

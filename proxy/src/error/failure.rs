@@ -1,4 +1,4 @@
-//! Why a statement has no result: the client is told, or it is gone.
+//! The ways in which a statement can fail.
 
 use super::SqlError;
 use shardline_backend::BackendError;
@@ -6,12 +6,12 @@ use shardline_base::chain;
 use shardline_wire::{ErrPacket, connection::ConnectionError};
 use std::time::Duration;
 
-/// The end of a statement without its result.
+/// Why a statement produced no result.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The client is told, and the session goes on.
+    /// The error is sent to the client, and the session continues.
     Sql(SqlError),
-    /// The client has the server's own error already, and the session goes on.
+    /// The server's error was already forwarded to the client, and the session continues.
     Answered,
     /// The session ends.
     Client(ClientLost),
@@ -29,12 +29,12 @@ impl From<ClientLost> for Failure {
     }
 }
 
-/// What a backend's error means, before it is known what the statement was doing.
+/// A classified backend error, independent of what the statement was doing.
 #[derive(Debug)]
 pub(crate) enum BackendFailure {
     /// The error to report; the connection, if any, is still good or was never used.
     Told(SqlError),
-    /// The connection broke with a command on its way.
+    /// The connection broke while a command was in flight.
     Lost(String),
 }
 
@@ -63,13 +63,13 @@ impl From<BackendError> for BackendFailure {
     }
 }
 
-/// A backend's ERR packet as the client is told it.
+/// Converts a backend's ERR packet to the error for the client.
 pub(crate) fn server_error(error: &ErrPacket) -> SqlError {
     SqlError::from_server(error.code, error.sql_state, error.message.to_vec())
 }
 
 impl BackendFailure {
-    /// What has happened, for people.
+    /// Returns a human-readable description of the failure.
     pub(crate) fn into_reason(self) -> String {
         match self {
             Self::Told(error) => error.message_text(),
@@ -78,34 +78,34 @@ impl BackendFailure {
     }
 }
 
-/// Why a client cannot be answered any more.
+/// Why the client connection has ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClientLost {
     /// The connection failed or was closed.
     #[error(transparent)]
     Connection(#[from] ConnectionError),
-    /// It takes no bytes.
-    #[error("the client took no bytes for {} s", WRITE_TIMEOUT.as_secs())]
+    /// A write to the client timed out.
+    #[error("the client read no data for {} s", WRITE_TIMEOUT.as_secs())]
     Stuck,
     /// KILL CONNECTION.
     #[error("the connection was killed")]
     Killed,
     /// A shard was lost in the middle of a packet of its result.
-    #[error("a result broke off inside a packet")]
+    #[error("a result was cut off in the middle of a packet")]
     ResultBroken,
-    /// It sent nothing for too long.
+    /// The client was idle for too long.
     #[error("the session was idle for too long")]
     Idle,
-    /// A server has closed the connection that kept what cannot be put back, as named locks.
-    #[error("state of the session was lost with a shard's connection")]
+    /// A server closed a connection with state that cannot be restored, such as named locks.
+    #[error("session state was lost when a shard connection closed")]
     StateLost,
-    /// It was told why.
-    #[error("the client was told that the session ends")]
+    /// The client was already sent an error that explains the disconnect.
+    #[error("the session was closed after sending an error to the client")]
     Told,
     /// COM_QUIT, or RELEASE after COMMIT.
-    #[error("the client left")]
+    #[error("the client quit")]
     Quit,
 }
 
-/// A client that takes nothing for so long is given up.
+/// A client that accepts no bytes for this long is disconnected.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,50 +1,53 @@
-//! Errors about guards.
+//! Errors about guards, holds and table locks.
 
 use super::{RetryClass, SqlError, number};
 use shardline_txn_driver::error::TxnError;
 
 impl SqlError {
-    /// A database's guard is not on within the time that a statement waits for it.
+    /// A statement timed out waiting for a database's guard to be raised.
     pub fn guard_not_raised(database: &str, hindrance: &str) -> Self {
-        let hindrance = if hindrance.is_empty() { "it is being raised" } else { hindrance };
+        let hindrance =
+            if hindrance.is_empty() { "activation is still in progress" } else { hindrance };
         Self::rolled_back(
             "guard_not_raised",
             &format!(
-                "writing on several shards waits until all proxies check locks in database \
-                 '{database}': {hindrance}"
+                "timed out waiting for all proxies to enable the lock checks that cross-shard \
+                 writes need in database '{database}': {hindrance}"
             ),
         )
     }
 
-    /// A statement waited for too long for units that change their shard.
+    /// A statement timed out waiting for a cutover.
     pub fn held_too_long(limit: std::time::Duration) -> Self {
         Self::held(
             "held_too_long",
             &format!(
-                "rows that it touches have been changing their shard for {} s; SHOW JOBS says how far they are",
+                "the statement waited {} s for the cutover of rows that it uses; SHOW JOBS shows \
+                 the progress",
                 limit.as_secs()
             ),
         )
     }
 
-    /// A statement on a table whose definition has been changing for too long.
+    /// A statement timed out waiting for a schema change on one of its tables.
     pub fn held_by_schema_change(limit: std::time::Duration) -> Self {
         Self::held(
             "held_by_schema_change",
             &format!(
-                "the definition of a table that it names has been changing for {} s; SHOW JOBS says how far it is",
+                "the statement waited {} s for a schema change on a table that it uses; SHOW \
+                 JOBS shows the progress",
                 limit.as_secs()
             ),
         )
     }
 
-    /// A key that a table does not have.
+    /// A key refers to a column that the table does not have.
     pub fn no_such_key_column(name: &str) -> Self {
         let reason = format!("Key column '{name}' doesn't exist in table");
         Self::new(1072, b"42000", "no_such_key_column", RetryClass::Never, reason)
     }
 
-    /// A server's "Duplicate entry" with the name of the key that the client knows.
+    /// Replaces the key name in a server's "Duplicate entry" error with the client-visible one.
     pub fn for_key(mut self, key: &str) -> Self {
         const MARK: &[u8] = b" for key '";
         let at = self.message.windows(MARK.len()).rposition(|part| part == MARK);
@@ -56,40 +59,40 @@ impl SqlError {
         self
     }
 
-    /// Another session has locked a table for too long.
+    /// A statement timed out waiting for another session's table lock.
     pub fn table_lock_timeout() -> Self {
-        let text = "Lock wait timeout exceeded; try restarting transaction (another session has locked the table, \
-                    or its transaction is not over)";
+        let text = "Lock wait timeout exceeded; try restarting transaction (another session has locked \
+             the table or has an open transaction)";
         Self::new(1205, b"HY000", "table_lock_timeout", RetryClass::Statement, text.to_owned())
     }
 
-    /// Table locks could be neither taken nor given up.
+    /// Table locks could not be acquired or released.
     pub fn tables_not_locked(reason: &str) -> Self {
-        let text = format!("the metadata service did not change the table locks: {reason}");
+        let text = format!("cannot update table locks in the metadata service: {reason}");
         Self::new(1205, b"HY000", "tables_not_locked", RetryClass::Statement, text)
     }
 
-    /// The session itself lets nobody write.
+    /// The statement conflicts with a read lock that the session itself holds.
     pub fn conflicting_read_lock() -> Self {
         let text = "Can't execute the query because you have a conflicting read lock";
         Self::new(1223, b"HY000", "conflicting_read_lock", RetryClass::Never, text.to_owned())
     }
 
-    /// The session itself has locked the table against writes.
+    /// The session writes a table that it has locked with a READ lock.
     pub fn table_locked_for_read(table: &str) -> Self {
         let text = format!("Table '{table}' was locked with a READ lock and can't be updated");
         Self::new(1099, b"HY000", "table_locked_for_read", RetryClass::Never, text)
     }
 
-    /// A schema change of a table whose rows are changing their shard.
+    /// A schema change on a table whose rows are being moved between shards.
     pub fn table_moves(reason: String) -> Self {
         let hint = "SHOW JOBS says how far it is";
         Self::not_supported(reason, hint)
     }
 
-    /// More statements wait for units that change their shard than may.
+    /// The limit on statements waiting for a cutover is reached.
     pub fn too_many_held(limit: usize) -> Self {
-        let why = format!("{limit} statements wait for rows that change their shard already");
+        let why = format!("{limit} statements are already waiting for a cutover");
         Self::held("too_many_held", &why)
     }
 
@@ -103,17 +106,21 @@ impl SqlError {
         )
     }
 
-    /// A transaction reads rows that came to a shard after it had begun to read there.
+    /// A transaction reads rows that moved to a shard after its snapshot there was opened.
     pub fn snapshot_before_cutover() -> Self {
         Self::rolled_back(
             "snapshot_before_cutover",
-            "rows that it reads came to a shard after it had begun there, and its snapshot does not have them",
+            "rows that it reads were moved to another shard after its snapshot of that shard was \
+             taken",
         )
     }
 
-    /// The guard of a database was lowered while it was asked for.
+    /// A database's guard was lowered while a transaction was requesting it.
     pub fn guard_not_up() -> Self {
-        Self::rolled_back("guard_not_up", "the proxies are just agreeing on how writes check locks")
+        Self::rolled_back(
+            "guard_not_up",
+            "the proxies are still enabling the lock checks that cross-shard writes need",
+        )
     }
 }
 

@@ -1,10 +1,10 @@
-//! Errors of read levels.
+//! Errors of read consistency levels, commit barriers and cursors.
 
 use super::{RetryClass, SqlError, number};
 use shardline_wire::spool::SpoolError;
 
 impl SqlError {
-    /// A read that sees only what is decided waited in vain for a decision.
+    /// A read that must not see in-doubt changes timed out waiting for a decision.
     pub fn read_undecided(shard: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
@@ -12,14 +12,14 @@ impl SqlError {
             "read_undecided",
             RetryClass::Statement,
             format!(
-                "Lock wait timeout exceeded: a row to be read on shard {shard} belongs to a \
-                 transaction over several shards that is not decided yet; try again, or read with \
+                "Lock wait timeout exceeded: a row to be read on shard {shard} is locked by an \
+                 in-doubt distributed transaction; retry, or read with \
                  shardline_read_consistency = local"
             ),
         )
     }
 
-    /// A read meets rows of an aborted transaction that is not undone, perhaps for long.
+    /// A read conflicts with an aborted transaction whose compensation may be stuck.
     pub fn read_stuck(shard: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
@@ -27,14 +27,14 @@ impl SqlError {
             "read_stuck",
             RetryClass::Statement,
             format!(
-                "Lock wait timeout exceeded: a row to be read on shard {shard} was written by a \
-                 transaction over several shards that is aborted and cannot be undone yet; SHOW \
-                 TRANSACTIONS shows whether an operator must resolve it"
+                "Lock wait timeout exceeded: a row to be read on shard {shard} was written by an \
+                 aborted distributed transaction that cannot be undone yet; SHOW TRANSACTIONS \
+                 shows whether an operator must resolve it"
             ),
         )
     }
 
-    /// What a transaction's snapshot shows was undone.
+    /// A transaction's snapshot contains changes that were later compensated.
     pub fn read_undone(shard: &str) -> Self {
         Self::new(
             number::LOCK_DEADLOCK,
@@ -42,13 +42,13 @@ impl SqlError {
             "read_undone",
             RetryClass::Transaction,
             format!(
-                "Transaction rolled back: its snapshot of shard {shard} shows a row of a \
-                 transaction over several shards that was aborted; try restarting transaction"
+                "Transaction rolled back: its snapshot of shard {shard} contains a row written \
+                 by an aborted distributed transaction; try restarting transaction"
             ),
         )
     }
 
-    /// Snapshots were opened again and again, and each time a transaction was seen in part.
+    /// Every attempt to open snapshots saw only part of a distributed transaction.
     pub fn snapshots_torn(attempts: u32) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
@@ -56,19 +56,19 @@ impl SqlError {
             "snapshots_torn",
             RetryClass::Statement,
             format!(
-                "Lock wait timeout exceeded: {attempts} times, snapshots of the shards showed a \
-                 transaction over several shards in part, or one that is not decided; try again, \
-                 or read with shardline_read_consistency = committed"
+                "Lock wait timeout exceeded: in each of {attempts} attempts, the shards' \
+                 snapshots showed a partially visible or in-doubt distributed transaction; \
+                 retry, or read with shardline_read_consistency = committed"
             ),
         )
     }
 
-    /// Whether it says that snapshots were torn.
+    /// Whether this error was created by [`SqlError::snapshots_torn`].
     pub fn is_torn_snapshots(&self) -> bool {
         self.metric == "snapshots_torn"
     }
 
-    /// A `strict` read gets no barrier.
+    /// A `strict` read could not get a commit barrier.
     pub fn no_barrier(hindrance: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
@@ -76,27 +76,26 @@ impl SqlError {
             "no_barrier",
             RetryClass::Statement,
             format!(
-                "Lock wait timeout exceeded: a strict read waits for a moment at which no proxy commits, \
-                 and there was none: {hindrance}; try again, or read with \
-                 shardline_read_consistency = atomic"
+                "Lock wait timeout exceeded: a strict read could not get a commit barrier: \
+                 {hindrance}; retry, or read with shardline_read_consistency = atomic"
             ),
         )
     }
 
-    /// A statement was held up for too long before anything of it was done.
+    /// A statement was blocked for too long before it started. `by` is a noun phrase.
     pub fn held_up(by: &str) -> Self {
         Self::new(
             number::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "held_up",
             RetryClass::Statement,
-            format!("Lock wait timeout exceeded: the statement waits behind {by}; try again"),
+            format!("Lock wait timeout exceeded: the statement was blocked by {by}; try again"),
         )
     }
 
-    /// A COMMIT was held up for too long.
+    /// A COMMIT was blocked for too long. `by` is a noun phrase.
     pub fn commit_held_up(by: &str) -> Self {
-        Self::rolled_back("commit_held_up", &format!("COMMIT waits behind {by}"))
+        Self::rolled_back("commit_held_up", &format!("COMMIT was blocked by {by}"))
     }
 }
 
@@ -106,38 +105,38 @@ impl SqlError {
         Self::new(number, b"HY000", "cursor", RetryClass::Never, text)
     }
 
-    /// COM_STMT_FETCH of a statement whose rows were all fetched, or never asked for so.
+    /// COM_STMT_FETCH on a statement whose cursor is exhausted or was never opened.
     pub fn no_cursor(id: u32) -> Self {
         Self::of_cursor(1421, format!("The statement ({id}) has no open cursor."))
     }
 
-    /// A session opens cursors and closes none.
+    /// The session's limit on open cursors is reached.
     pub fn too_many_cursors(max: usize) -> Self {
         Self::of_cursor(
             1461,
             format!(
-                "{max} cursors are open in this session, and no more are kept. Fetch their rows to the end, or \
-                 close their statements"
+                "This session already has the maximum of {max} open cursors. Fetch their \
+                 remaining rows, or close their statements"
             ),
         )
     }
 
-    /// The rows for a cursor found no room.
+    /// A cursor's rows could not be spooled.
     pub fn cursor_not_kept(error: &SpoolError) -> Self {
         Self::of_cursor(
             1038,
             format!(
-                "The proxy keeps the rows of a cursor until they are fetched, and cannot keep these: {error}. Read fewer \
-                 rows, or read them without a cursor"
+                "The proxy cannot buffer the rows of this cursor: {error}. Select fewer rows, or \
+                 read them without a cursor"
             ),
         )
     }
 
-    /// The rows of a cursor cannot be read again.
+    /// A cursor's spooled rows could not be read back.
     pub fn cursor_lost(error: &std::io::Error) -> Self {
         Self::of_cursor(
             1105,
-            format!("The rows of a cursor are lost: {error}. Run the query again"),
+            format!("Cannot read the buffered rows of the cursor: {error}. Run the query again"),
         )
     }
 }

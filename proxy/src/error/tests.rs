@@ -1,4 +1,4 @@
-//! Tests of the errors' texts and classes.
+//! Tests of error messages and retry classes.
 
 use super::*;
 

@@ -1,5 +1,4 @@
-//! Results that the proxy makes itself, written in the text or the binary protocol.
-//! No I/O: packets are appended to a list of payloads.
+//! Result sets built by the proxy itself, encoded in the text or binary protocol. No I/O.
 
 use bytes::{Bytes, BytesMut};
 use data_encoding::HEXUPPER;
@@ -28,7 +27,7 @@ pub(crate) enum Protocol {
 /// A result set: every value is text or NULL; integer columns hold decimal digits.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Table {
-    /// The columns.
+    /// The column definitions.
     pub(crate) columns: Vec<ColumnDefinition>,
     /// The rows, one value for each column.
     pub(crate) rows: Vec<Vec<Option<Vec<u8>>>>,
@@ -42,13 +41,13 @@ impl From<TextResult> for Table {
 }
 
 impl Table {
-    /// A table with text columns of these names.
+    /// Creates an empty table with text columns of these names.
     pub(crate) fn of_text(names: &[&str]) -> Self {
         let columns = names.iter().map(|name| ColumnDefinition::text(*name, 1_024)).collect();
         Table { columns, rows: Vec::new() }
     }
 
-    /// The column of that index holds integers.
+    /// Makes the column at `index` an integer column.
     pub(crate) fn with_integer(mut self, index: usize) -> Self {
         if let Some(column) = self.columns.get_mut(index) {
             let name = String::from_utf8_lossy(&column.name).into_owned();
@@ -57,7 +56,7 @@ impl Table {
         self
     }
 
-    /// The column of that index has another type.
+    /// Sets the type of the column at `index`.
     pub(crate) fn with_kind(mut self, index: usize, kind: ColumnType, unsigned: bool) -> Self {
         if let Some(column) = self.columns.get_mut(index) {
             let name = String::from_utf8_lossy(&column.name).into_owned();
@@ -77,8 +76,8 @@ impl Table {
         self.rows.push(row);
     }
 
-    /// The rows as a derived table, in parentheses. `text` makes a value of a text's hexadecimal digits, which mean the
-    /// same under every SQL mode.
+    /// Renders the rows as a parenthesized derived table. `text` builds a string literal from hex
+    /// digits, which parse the same under every SQL mode.
     pub(crate) fn as_derived(&self, text: impl Fn(&str) -> String) -> Vec<u8> {
         let nothing = [vec![None; self.columns.len()]];
         let rows = if self.rows.is_empty() { &nothing[..] } else { &self.rows[..] };
@@ -102,7 +101,7 @@ impl Table {
         [b"(SELECT ", &selects.join(&b" UNION ALL SELECT "[..])[..], end].concat()
     }
 
-    /// The payloads of the whole result.
+    /// Encodes the whole result set as packet payloads.
     pub(crate) fn packets(
         &self,
         protocol: Protocol,
@@ -128,7 +127,7 @@ impl Table {
                 let columns: Vec<_> = self.columns.iter().map(binary_column).collect();
                 let values: Vec<_> =
                     row.iter().zip(&columns).map(|(value, column)| typed(value, *column)).collect();
-                // The values have the shapes of their columns, which `typed` gave them.
+                // Cannot fail: `typed` converted each value to its column's type.
                 let encoded = put_binary(out, &columns, &values);
                 debug_assert!(encoded.is_ok());
             }
@@ -166,7 +165,7 @@ fn is_number(kind: ColumnType) -> bool {
     matches!(kind, Tiny | Short | Long | LongLong | Double)
 }
 
-/// `YYYY-MM-DD HH:MM:SS`, with hundredths of a second or finer behind it.
+/// Parses `YYYY-MM-DD HH:MM:SS`, with optional fractional seconds.
 fn moment(text: &str) -> Option<DateTime> {
     let part = |at: usize| text.get(at..at + 2)?.parse().ok();
     let micros = format!("{:0<6}", text.get(20..).unwrap_or_default()).parse().ok()?;
@@ -200,7 +199,7 @@ fn typed(value: &Option<Vec<u8>>, column: BinaryColumn) -> Value<'_> {
     }
 }
 
-/// Whether `name` matches a LIKE pattern of SHOW, without regard to case.
+/// Whether `name` matches a LIKE pattern of SHOW, ignoring case.
 pub(crate) fn like(wanted: &str, name: &str) -> bool {
     pattern::fits(&wanted.to_lowercase(), &name.to_lowercase())
 }

@@ -40,7 +40,7 @@ impl Executor {
         }
     }
 
-    /// Asks with a text of the proxy's own: it and its answer are in UTF-8, whatever the session reads.
+    /// Runs an internal query. The SQL and the result are UTF-8, whatever the session's charsets.
     pub(crate) async fn ask_shard(
         &mut self,
         shard: ShardId,
@@ -55,7 +55,7 @@ impl Executor {
         asked
     }
 
-    /// The same with a client's own text.
+    /// Runs a query on a shard in the session's character sets.
     pub(crate) async fn ask_shard_bytes(
         &mut self,
         shard: ShardId,
@@ -73,10 +73,10 @@ impl Executor {
 }
 
 impl Executor {
-    /// The shards that may run a statement that any shard can run, best first: a session
-    /// stays with one shard, so that its state is applied there already.
+    /// Returns the candidate shards for a statement that can run anywhere, best first. A session
+    /// sticks to one shard, where its state is already applied.
     pub(crate) fn any_shards(&self, catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
-        // One that has no rows would say so of tables that have.
+        // Joining shards and compute nodes would report non-empty tables as empty.
         let asked = |shard: &ShardId| !catalog.is_joining(*shard) && !catalog.is_computing(*shard);
         let preferred = self.transaction.preferred().filter(asked);
         if let Some(shard) = preferred {
@@ -93,7 +93,7 @@ impl Executor {
 }
 
 impl Executor {
-    /// Gives a connection back after a question that is no statement of the client's.
+    /// Holds or releases a connection after an internal query, and maps the query's error.
     pub(crate) async fn put_back<T>(
         &mut self,
         connection: PooledConnection,

@@ -1,6 +1,6 @@
-//! A write on one shard outside a transaction, while the guard is on: it must not change rows of a
-//! transaction over several shards that is not decided. In one round trip: BEGIN, the statement, and
-//! a packet that looks for such locks and commits only when there is none.
+//! Single-shard autocommit writes while the guard is on. Such a write must not change rows of an
+//! in-doubt distributed transaction. One round trip sends BEGIN, the statement, and a packet that
+//! checks for such locks and commits only if there are none.
 
 use super::{
     committed::roll_back,
@@ -25,23 +25,23 @@ use shardline_txn_driver::holders::Waited;
 use shardline_wire::relay::EndKind;
 use std::time::Instant;
 
-/// For a statement that may open a snapshot before it has its locks: the check must see what is
-/// committed by then.
+/// Used when a statement may open a snapshot before it acquires its row locks: the check must see
+/// everything committed by then.
 const READ_COMMITTED: &[u8] = b"SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 const BEGIN: &[u8] = b"START TRANSACTION";
 
-/// How the end of the statement's transaction went.
+/// The result of the lock check and COMMIT.
 enum Ended {
-    /// It is committed.
+    /// The transaction committed.
     Committed,
-    /// A lock was met; it is not committed yet.
+    /// The check found a lock; the transaction is still open.
     Locked,
-    /// The server refused to look or to commit.
+    /// The check or COMMIT failed on the server.
     Refused(SqlError),
 }
 
 impl Executor {
-    /// Runs a write that commits by itself, checked.
+    /// Runs an autocommit write with the lock check.
     pub(crate) async fn run_checked(
         &mut self,
         run: SingleRun<'_>,
@@ -59,7 +59,7 @@ impl Executor {
             };
             let failed = forwarded.end.kind == EndKind::Err;
             match ended {
-                // A statement that failed has nothing to commit.
+                // A failed statement has nothing to commit.
                 Ended::Committed => {
                     forwarded.warnings = warnings;
                     return self.answered(connection, &run, forwarded).await;
@@ -75,7 +75,7 @@ impl Executor {
                 Ended::Locked => {}
             }
             let free = match forwarded.end.kind {
-                // Its rows have been sent, so it cannot be run again.
+                // Its rows were already sent, so it cannot be retried.
                 EndKind::RowsEnd => self.is_free(run.shard, check).await,
                 EndKind::Ok | EndKind::Err => {
                     let distributed = self.shared.distributed.clone();
@@ -89,11 +89,11 @@ impl Executor {
                 return self.commit_checked(connection, &run, forwarded).await;
             }
             let rolled_back = connection.query_ok(sql::ROLLBACK.as_bytes()).await;
-            // The warning says that a nontransactional table keeps its change.
+            // A warning means that a nontransactional table kept its change.
             let is_kept =
                 rolled_back.inspect_err(|_| connection.poison()).is_ok_and(|ok| ok.warnings > 0);
             if is_kept && run.traits.opens_no_snapshot {
-                // It uses one table, and compensation never touches that one.
+                // The statement uses only that table, and compensation never touches it.
                 forwarded.warnings = warnings;
                 return self.answered(connection, &run, forwarded).await;
             }
@@ -109,7 +109,7 @@ impl Executor {
         }
     }
 
-    /// Sends all of it, and follows the statement's answer up to its last packet.
+    /// Sends the whole pipeline and forwards the statement's response except its last packet.
     async fn send_checked(
         &mut self,
         connection: &mut PooledConnection,
@@ -143,7 +143,7 @@ impl Executor {
         self.forward_held(connection, run).await
     }
 
-    /// The answer to the check and to COMMIT, with the texts of the statement's warnings.
+    /// Reads the responses to the check and COMMIT, and the statement's warnings.
     async fn read_ended(
         &mut self,
         connection: &mut PooledConnection,
@@ -159,7 +159,7 @@ impl Executor {
         Ok((ended, warnings))
     }
 
-    /// What was locked is free by now, and this statement's row locks keep it so.
+    /// Commits after the conflicting locks are gone; the statement's row locks prevent new ones.
     async fn commit_checked(
         &mut self,
         mut connection: PooledConnection,

@@ -1,5 +1,4 @@
-//! The client's side of a session: its connection, what it can do, and the answers that
-//! the proxy makes itself.
+//! The client side of a session: its connection, its capabilities, and writing responses to it.
 
 use crate::{
     cluster::registry::KillSwitch,
@@ -19,16 +18,16 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-/// Bytes of commands that a client may send ahead while a statement runs; more stay in
-/// the socket, where its hang-up is not seen until they are read.
+/// Maximum bytes of pipelined commands buffered while a statement runs. The rest stays in the
+/// socket, and a disconnect goes unnoticed until it is read.
 const READ_AHEAD_MAX: usize = 64 * 1024;
 
 /// A connected client.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// The connection.
+    /// The client's connection.
     pub(crate) connection: Connection,
-    /// What was agreed at the handshake.
+    /// Capabilities negotiated in the handshake.
     pub(crate) capabilities: Capabilities,
 }
 
@@ -57,12 +56,12 @@ impl Client {
         }
     }
 
-    /// Sends what is queued. A client that takes nothing, or that is killed, ends it.
+    /// Sends the queued packets. Fails on write timeout or KILL CONNECTION.
     pub(crate) async fn flush(&mut self, kill: &KillSwitch) -> Result<(), ClientLost> {
         guarded(self.connection.flush(), kill).await
     }
 
-    /// Sends packets as they are, after what is queued.
+    /// Sends already framed packets after the queued ones.
     pub(crate) async fn send_raw(
         &mut self,
         packets: &[u8],
@@ -71,13 +70,13 @@ impl Client {
         guarded(self.connection.send_raw(packets), kill).await
     }
 
-    /// Returns when the client hangs up while it waits for an answer. Commands that it
-    /// sends ahead stay in the slab. Cancel-safe.
+    /// Completes when the client disconnects while awaiting a response. Pipelined commands stay in
+    /// the read buffer. Cancel-safe.
     pub(crate) async fn hung_up(&mut self) -> ConnectionError {
         poll_fn(|cx| self.poll_hung_up(cx)).await
     }
 
-    /// The same, polled.
+    /// The poll form of [`Self::hung_up`].
     pub(crate) fn poll_hung_up(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionError> {
         while self.connection.buffered().len() < READ_AHEAD_MAX {
             match ready!(self.connection.poll_read_some(cx)) {
@@ -95,7 +94,7 @@ async fn guarded(
     kill: &KillSwitch,
 ) -> Result<(), ClientLost> {
     tokio::pin!(work);
-    // Nearly every write ends at once: no timer for it.
+    // Nearly every write completes immediately, so try it without a timer first.
     tokio::select! {
         biased;
         done = &mut work => return Ok(done?),

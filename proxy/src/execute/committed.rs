@@ -1,6 +1,6 @@
-//! Reads that show nothing undecided (`shardline_read_consistency = committed`): the locks of the
-//! rows that are read are looked up in the snapshot that the rows come from. Whoever has one
-//! there is asked for at its anchor, and waited for while it is undecided.
+//! Reads that never see in-doubt changes (`shardline_read_consistency = committed`). The locks on
+//! the rows being read are looked up in the same snapshot as the rows. Each lock holder's status is
+//! queried at its anchor, and the read waits while the holder is in doubt.
 
 use super::{
     scatter::drain,
@@ -28,19 +28,18 @@ use shardline_txn_driver::{
 };
 use shardline_wire::relay::EndKind;
 
-/// All that one transaction reads on a shard is of one snapshot, whatever the server's default
-/// is. Outside of one that is what each level reads by.
+/// Makes all reads of a transaction on a shard use one snapshot, whatever the server's default
+/// isolation level. Outside a transaction, every level reads from one snapshot.
 const REPEATABLE_READ: &[u8] = b"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 const BEGIN: &[u8] = b"START TRANSACTION";
-/// Shardline's tables are not there: no transaction over several shards ever wrote here.
+/// Errors meaning that Shardline's tables are missing: no distributed transaction wrote here.
 const NO_TABLE: [u16; 2] = [1146, 1049];
-/// Bytes of an answer that is given up, and read all the same to keep the connection.
+/// Maximum bytes of an abandoned response that are drained to keep the connection.
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
 impl Executor {
-    /// Runs a read on one shard outside a transaction, in one write: BEGIN, the look at the
-    /// locks, the statement. What is looked up is answered first, so that no row is passed on
-    /// that does not count.
+    /// Runs a single-shard read outside a transaction. BEGIN, the lock lookup and the statement are
+    /// sent in one write. The lookup's response arrives first, so no invalid row is forwarded.
     pub(crate) async fn run_checked_read(
         &mut self,
         run: SingleRun<'_>,
@@ -56,13 +55,13 @@ impl Executor {
             let met = match self.send_checked_read(&mut connection, &run, &look).await {
                 Ok(rows) if glances && rows.is_empty() => Some(Vec::new()),
                 Ok(_) if glances => {
-                    // Some are there: whose, and what they mean, takes a whole look.
+                    // Locks exist; finding their holders needs the full lookup.
                     glances = false;
                     give_up_read(&mut connection).await;
                     continue;
                 }
                 Ok(rows) => holders(&rows),
-                // As any read: once more when its answer had not begun.
+                // Like any read, it is retried once if its response had not started.
                 Err(BackendFailure::Lost(_)) if !lost_before => {
                     connection.poison();
                     lost_before = true;
@@ -92,7 +91,7 @@ impl Executor {
         }
     }
 
-    /// Sends all of it; the rows of the look. The statement's answer is next.
+    /// Sends the pipeline and returns the lookup's rows. The statement's response comes next.
     async fn send_checked_read(
         &mut self,
         connection: &mut PooledConnection,
@@ -122,7 +121,7 @@ impl Executor {
         shown_rows(connection.read_packet_answer(look, TextLimits::default()).await?)
     }
 
-    /// The client has its answer before the transaction, which changed nothing, is ended.
+    /// Responds to the client first, then ends the transaction, which changed nothing.
     async fn end_checked_read(
         &mut self,
         mut connection: PooledConnection,
@@ -143,8 +142,8 @@ impl Executor {
         if failed { Err(Failure::Answered) } else { Ok(()) }
     }
 
-    /// In the open transaction: each shard shows no undecided row of these, or its snapshot is
-    /// opened anew while nothing has been read there yet.
+    /// Checks, in the open transaction, that no shard's snapshot shows an in-doubt row covered by
+    /// its check. A snapshot that has not been read from yet is reopened if necessary.
     pub(crate) async fn enter_checked(
         &mut self,
         checks: &[(ShardId, LockCheck)],
@@ -156,7 +155,7 @@ impl Executor {
         Ok(())
     }
 
-    /// False when the shard has to be entered anew.
+    /// Returns false if the shard's snapshot must be reopened.
     async fn enter_once(
         &mut self,
         shard: ShardId,
@@ -183,11 +182,11 @@ impl Executor {
         match verdict {
             ReadVerdict::Valid => Ok(true),
             ReadVerdict::Wait => Err(SqlError::read_undecided(&name).into()),
-            // Known when the snapshots were opened: another statement may be answered.
+            // Already known when the snapshots were opened; other statements may still succeed.
             ReadVerdict::Reopen if stays && self.transaction.shows_undone() => {
                 Err(SqlError::read_stuck(&name).into())
             }
-            // What was read of the snapshot before stays true; the snapshot cannot be left.
+            // Earlier reads from this snapshot must stay valid, so it cannot be reopened.
             ReadVerdict::Reopen if stays => {
                 let finish = self.transaction.finish(Verb::Rollback, Chain::No);
                 // A failure closes the connection, which rolls back too.
@@ -201,8 +200,8 @@ impl Executor {
         }
     }
 
-    /// What a snapshot is worth that shows the locks of these; None: of too many. Waits while they
-    /// are undecided, unless the statement is killed or the client goes away.
+    /// Decides whether a snapshot that shows locks of `met` is valid (`None`: too many to list).
+    /// Waits while they are in doubt, unless the statement is killed or the client disconnects.
     async fn verdict(
         &mut self,
         met: Option<&[Met]>,
@@ -230,13 +229,13 @@ impl Executor {
         connection.flush().await?;
         let mut rows = self.read_look(connection, entry, first).await?;
         if glances && !rows.is_empty() {
-            // In the same snapshot.
+            // Run the full lookup in the same snapshot.
             rows = shown_rows(connection.run_packet(&whole, TextLimits::default()).await?)?;
         }
         Ok(holders(&rows))
     }
 
-    /// Gives up a snapshot that the transaction does not know of yet.
+    /// Discards a snapshot that is not yet registered as a branch of the transaction.
     pub(crate) async fn take_back(&mut self, mut connection: PooledConnection) {
         if !connection.is_broken() && connection.in_transaction() {
             roll_back(&mut connection).await;
@@ -247,12 +246,12 @@ impl Executor {
 
 type Rows = Vec<Vec<Option<Bytes>>>;
 
-/// Whose locks were met; None when there may be more.
+/// Returns the lock holders, or `None` if the list may be incomplete.
 fn holders(rows: &Rows) -> Option<Vec<Met>> {
     if rows.len() >= HOLDERS_MAX { None } else { rows.iter().map(|row| holder_of(row)).collect() }
 }
 
-/// Throws away the answer that is next, with its transaction.
+/// Discards the pending response and rolls back its transaction.
 async fn give_up_read(connection: &mut PooledConnection) {
     let drained = drain(connection, false, DRAIN_BYTES_MAX).await.is_ok();
     if !drained || connection.query_ok(sql::ROLLBACK.as_bytes()).await.is_err() {
@@ -260,14 +259,14 @@ async fn give_up_read(connection: &mut PooledConnection) {
     }
 }
 
-/// Rolls back, or closes, which does too.
+/// Rolls back. On failure the connection is closed, which also rolls back.
 pub(super) async fn roll_back(connection: &mut BackendConnection) {
     if connection.query_ok(sql::ROLLBACK.as_bytes()).await.is_err() {
         connection.poison();
     }
 }
 
-/// The rows of what was looked up; none where Shardline's tables are missing.
+/// Returns a lookup's rows, or no rows if Shardline's tables are missing.
 pub(super) fn shown_rows(answer: PacketAnswer) -> Result<Rows, BackendFailure> {
     match &answer.failed {
         None => Ok(answer.results.into_iter().flat_map(|part| part.rows.rows).collect()),

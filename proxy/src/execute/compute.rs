@@ -1,9 +1,9 @@
-//! `Compute` plans: one server gets the rows that a statement may need, in temporary tables under
-//! the tables' own names, and runs it as it is written. Nobody else sees these tables, they die
-//! with the connection, and no binlog knows of them.
+//! Executes `Compute` plans. The rows that a statement may need are materialized on one server, in
+//! temporary tables named after the real ones, and the statement runs there unchanged. These tables
+//! are private to the connection, disappear with it, and are not written to the binlog.
 //!
-//! Which server: that of a shard. It already has every table's definition, the rows of broadcast
-//! tables and of the single tables at home there, which need no copy outside a transaction.
+//! The compute node is a shard's server. It already has every table definition, the broadcast
+//! tables and the single tables homed there; outside a transaction these need no copy.
 
 mod again;
 pub(super) mod answer;
@@ -38,8 +38,8 @@ use std::time::Instant;
 use tokio::sync::SemaphorePermit;
 
 impl Executor {
-    /// Brings the rows together and forwards the server's answer. `run` has the statement; its
-    /// shard is chosen here, of these.
+    /// Materializes the rows on one of `shards`, runs the statement there and forwards the
+    /// response. The shard in `run` is ignored.
     pub(crate) async fn run_compute(
         &mut self,
         plan: &Compute,
@@ -57,22 +57,22 @@ impl Executor {
             let answered = self.compute_on(&mut scratch, plan, run).await;
             match &answered {
                 Ok(()) | Err(Failure::Answered) => scratch.clear().await,
-                // No row was there alone, and the plan is still good: another server does it.
+                // The node held only copies and the plan is still valid: retry on another server.
                 Err(Failure::Sql(error)) if again && scratch.is_lost() && self.in_use.is_some() => {
-                    tracing::warn!(%error, "a server was lost that rows were brought to");
+                    tracing::warn!(%error, "lost the compute node; retrying on another server");
                     shards.retain(|shard| *shard != scratch.shard());
                     scratch.give_up();
                     again = false;
                     continue;
                 }
-                // Closing the connection takes its tables away, and stops what it still does.
+                // Closing the connection drops its tables and stops any running statement.
                 Err(_) => scratch.give_up(),
             }
             return answered;
         }
     }
 
-    /// The same on the connection that has the session's named locks.
+    /// Runs a compute plan on the connection that holds the session's named locks.
     async fn compute_with_locks(
         &mut self,
         home: ShardId,
@@ -105,7 +105,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let shown = self.fill_at_once(plan, scratch).await?;
         if !self.transaction.is_transactional() {
-            // Every shard has answered: its rows are those of now, wherever they go.
+            // All rows are fetched, so a later cutover cannot affect the result.
             self.in_use = None;
         }
         let (shard, outgoing) = (scratch.shard(), scratch.outgoing(plan, run.outgoing));
@@ -113,7 +113,7 @@ impl Executor {
         self.answer_from(scratch, run).await
     }
 
-    /// Waits until it is one of the statements that may bring their rows to one server.
+    /// Waits for a permit that limits the number of concurrent compute plans.
     pub(super) async fn turn_to_compute<'s>(
         &mut self,
         shared: &'s Shared,
@@ -124,14 +124,14 @@ impl Executor {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(_)) | Err(_) => Err(SqlError::shard_busy(
                 "(any)",
-                "as many statements as may bring their rows to one server",
+                "too many statements are already using compute nodes",
             )
             .into()),
         }
     }
 
-    /// A connection for a statement's tables, to the first server that can be reached: the one that has a table of it which
-    /// no other has, one that is there to compute, or any.
+    /// Connects to the first reachable server. Prefers the one that alone stores one of the
+    /// statement's tables, then a dedicated compute node, then any shard.
     pub(super) async fn open_scratch(
         &mut self,
         plan: &Compute,
@@ -166,8 +166,8 @@ impl Executor {
         Err(unreachable.into())
     }
 
-    /// Makes and fills all tables. Outside a transaction each shard's rows of several tables are those of one moment, as
-    /// on one server.
+    /// Creates and loads all tables. Outside a transaction, each shard's tables are read from one
+    /// snapshot, as they would be on a single server.
     async fn fill_at_once(
         &mut self,
         plan: &Compute,
@@ -188,7 +188,7 @@ impl Executor {
             self.transaction.begin_read();
         }
         let filled = self.fill_all(plan, scratch, false).await;
-        // Whatever went wrong may have ended it already.
+        // A failure may already have ended the transaction.
         if self.transaction.is_transactional() {
             let finish = self.transaction.finish(Verb::Rollback, Chain::No);
             let finished = self.finish(finish).await;
@@ -197,7 +197,7 @@ impl Executor {
         filled
     }
 
-    /// Makes and fills all tables; what columns of the answer are shown as.
+    /// Creates and loads all tables. Returns the column definitions to report to the client.
     async fn fill_all(
         &mut self,
         plan: &Compute,
@@ -205,9 +205,9 @@ impl Executor {
         transactional: bool,
     ) -> Result<ShownAs, Failure> {
         let mut order = Order::new(&plan.fetches, self.keeps_one_snapshot());
-        // Where the real tables are still to be seen.
+        // Estimate before the temporary tables shadow the real ones.
         match plan.shards().first() {
-            // It has no rows to go by.
+            // A dedicated compute node has no rows to estimate from.
             Some(with_rows) if self.catalog().is_computing(scratch.shard()) => {
                 let mut connection = self.connection_aside(*with_rows).await?;
                 scratch.estimate_by(&mut connection, &mut order, &self.state).await?;
@@ -215,8 +215,8 @@ impl Executor {
             _ => scratch.estimate(&mut order).await?,
         }
         let shard = scratch.shard();
-        // What the open transaction has changed is not seen from another connection, nor are temporary tables. Few rows
-        // are copied too: what others are narrowed by must not change until the statement runs.
+        // Another connection sees neither uncommitted changes nor temporary tables. Small tables
+        // are copied too: semi-join filter values must not change before the statement runs.
         let is_few = |place| order.has(place) && order.expected(place) <= KEYS_MAX as f64;
         let is_there = |(place, fetch): (usize, &Fetch)| match fetch.whole {
             Whole::Nowhere => false,
@@ -244,7 +244,7 @@ impl Executor {
             order.done(place, gathering);
             let (came, took) = (scratch.rows() - before, begun.elapsed());
             let (table, portion) = (&fetch.table.table, place.1);
-            tracing::debug!(table, portion, expected, came, ?took, "rows brought");
+            tracing::debug!(table, portion, expected, came, ?took, "materialized rows");
         }
         for (place, fetch) in plan.fetches.iter().enumerate() {
             if plain[place] && !there[place] {
@@ -261,7 +261,7 @@ impl Executor {
         Ok(shown)
     }
 
-    /// Makes an empty table that is seen in the place of the real one. With `many` rows it has no key without a use.
+    /// Creates an empty temporary table that shadows the real one. `many` omits unused keys.
     pub(super) async fn make_stand_in(
         &mut self,
         fetch: &Fetch,
@@ -275,7 +275,7 @@ impl Executor {
     }
 }
 
-/// Its fetches with their places; first those that are made like a real table which another one is going to hide.
+/// Returns the indexed fetches, starting with those modeled on a table that another will shadow.
 pub(super) fn in_making_order(plan: &Compute) -> impl Iterator<Item = (usize, &Fetch)> {
     let mut fetches: Vec<_> = plan.fetches.iter().enumerate().collect();
     fetches.sort_by_key(|(_, fetch)| fetch.stand_in.of.is_none());

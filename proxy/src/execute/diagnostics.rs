@@ -1,4 +1,4 @@
-//! What SHOW WARNINGS and SHOW ERRORS say about the last statement. No I/O.
+//! The diagnostics area behind SHOW WARNINGS and SHOW ERRORS. No I/O.
 
 use super::answer::Table;
 use crate::error::SqlError;
@@ -7,11 +7,11 @@ use shardline_backend::TextResult;
 use shardline_router::lexer::{Lexer, SqlMode};
 use shardline_wire::value::ColumnType;
 
-/// Conditions kept for one statement, whatever `max_error_count` says.
+/// Maximum conditions stored per statement, regardless of `max_error_count`.
 const CONDITIONS_MAX: usize = 4_096;
-/// Room for them that stays between statements.
+/// Capacity of the condition list that is retained between statements.
 const CONDITIONS_ROOM: usize = 64;
-/// Statements behind which MariaDB has the conditions of before, unless they read a table or have their own.
+/// Statements for which MariaDB keeps earlier conditions, unless they read a table or raise one.
 const KEEPING: [&str; 14] = [
     "SELECT",
     "DO",
@@ -29,14 +29,14 @@ const KEEPING: [&str; 14] = [
     "KILL",
 ];
 
-/// How grave a condition is.
+/// The severity of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Level {
     /// The statement failed.
     Error,
-    /// It did something that may not be meant.
+    /// The statement did something that may be unintended.
     Warning,
-    /// Good to know.
+    /// Informational.
     Note,
 }
 
@@ -58,26 +58,26 @@ impl Level {
     }
 }
 
-/// One line of SHOW WARNINGS.
+/// One row of SHOW WARNINGS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Condition {
-    /// How grave.
+    /// The severity.
     pub(crate) level: Level,
-    /// Number.
+    /// The error number.
     pub(crate) code: u16,
-    /// Text.
+    /// The message text.
     pub(crate) message: Vec<u8>,
-    /// The row of the statement that it is about, or one before that; 0 where none is known.
+    /// The statement's row that the condition refers to, or an earlier row; 0 if unknown.
     row: u64,
 }
 
-/// The conditions of the last statement, or of the last one that has not kept those before it.
+/// The conditions of the most recent statement that cleared the diagnostics area.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Diagnostics {
     conditions: Vec<Condition>,
-    /// How many there were, also those that were not kept.
+    /// The total number of conditions, including those not stored.
     count: usize,
-    /// They are those of an earlier statement, and go with the first one of this.
+    /// The conditions are an earlier statement's, and are cleared when this one raises any.
     are_earlier: bool,
 }
 
@@ -86,7 +86,7 @@ impl Diagnostics {
         self.conditions.iter().filter(|_| !self.are_earlier)
     }
 
-    /// The number of the error that the last statement ended with.
+    /// Returns the number of the error that the last statement failed with.
     pub(crate) fn last_error(&self) -> Option<u16> {
         self.own().rfind(|one| one.level == Level::Error).map(|one| one.code)
     }
@@ -97,7 +97,7 @@ impl Diagnostics {
         Some((last.code, &last.message))
     }
 
-    /// A statement of this text begins.
+    /// Starts a new statement, clearing the conditions unless `sql` preserves them.
     #[inline]
     pub(crate) fn begin(&mut self, sql: &[u8], mode: SqlMode) {
         match self.count {
@@ -107,14 +107,14 @@ impl Diagnostics {
         }
     }
 
-    /// None are left.
+    /// Removes all conditions.
     pub(crate) fn clear(&mut self) {
         self.conditions.clear();
         self.conditions.shrink_to(CONDITIONS_ROOM);
         (self.count, self.are_earlier) = (0, false);
     }
 
-    /// How many the last statement had, as the OK packet says it.
+    /// Returns the last statement's warning count, for its OK packet.
     pub(crate) fn count(&self) -> u16 {
         if self.are_earlier { 0 } else { self.counts().0 }
     }
@@ -138,7 +138,7 @@ impl Diagnostics {
         self.count = self.count.saturating_sub(before - self.conditions.len());
     }
 
-    /// Adds one.
+    /// Adds a condition.
     pub(crate) fn push(&mut self, level: Level, code: u16, message: impl Into<Vec<u8>>) {
         self.count_only(1);
         if self.conditions.len() < CONDITIONS_MAX {
@@ -146,7 +146,7 @@ impl Diagnostics {
         }
     }
 
-    /// The statement failed.
+    /// Records the statement's error.
     pub(crate) fn error(&mut self, error: &SqlError) {
         self.push(Level::Error, error.number, error.message.clone());
     }
@@ -163,20 +163,20 @@ impl Diagnostics {
         }
     }
 
-    /// Adds those of another part of the statement.
+    /// Appends the conditions of another part of the statement.
     pub(crate) fn append(&mut self, other: &Diagnostics) {
         let room = CONDITIONS_MAX.saturating_sub(self.conditions.len());
         self.conditions.extend(other.conditions.iter().take(room).cloned());
         self.count += other.count;
     }
 
-    /// How many are kept.
+    /// Returns the number of stored conditions.
     pub(crate) fn len(&self) -> usize {
         self.conditions.len()
     }
 
-    /// Those from `first` on tell of rows by their numbers in a part of a statement: `numbers` are
-    /// those that the rows have in all of it.
+    /// Maps the row numbers in the conditions from index `first` on. `numbers` gives each row of a
+    /// partial statement its number in the whole statement.
     pub(crate) fn renumber(&mut self, first: usize, numbers: &[u64]) {
         let mut row = numbers.first().copied().unwrap_or(0);
         for condition in self.conditions.iter_mut().skip(first) {
@@ -185,19 +185,19 @@ impl Diagnostics {
         }
     }
 
-    /// Those from `first` on are of several parts, and come in the order of their rows.
+    /// Sorts the conditions from index `first` on, which come from several parts, by row number.
     pub(crate) fn order_by_rows(&mut self, first: usize) {
         if let Some(conditions) = self.conditions.get_mut(first..) {
             conditions.sort_by_key(|condition| condition.row);
         }
     }
 
-    /// Only so many are shown.
+    /// Keeps only the first `count` conditions.
     pub(crate) fn keep_first(&mut self, count: usize) {
         self.conditions.truncate(count);
     }
 
-    /// They could not be fetched: only their number is known.
+    /// Counts conditions whose text could not be fetched.
     pub(crate) fn count_only(&mut self, count: u16) {
         if self.are_earlier && count > 0 {
             self.clear();
@@ -205,7 +205,7 @@ impl Diagnostics {
         self.count += usize::from(count);
     }
 
-    /// The answer to SHOW WARNINGS or SHOW ERRORS.
+    /// Builds the result of SHOW WARNINGS or SHOW ERRORS.
     pub(crate) fn table(&self, errors_only: bool, offset: u64, limit: Option<u64>) -> Table {
         let table = Table::of_text(&["Level", "Code", "Message"]);
         let mut table = table.with_kind(1, ColumnType::Long, true);
@@ -222,7 +222,7 @@ impl Diagnostics {
         table
     }
 
-    /// The answer to SHOW COUNT(*) WARNINGS or ERRORS.
+    /// Builds the result of SHOW COUNT(*) WARNINGS or ERRORS.
     pub(crate) fn count_table(&self, errors_only: bool) -> Table {
         let (name, count) = if errors_only {
             let errors = self.conditions.iter().filter(|found| found.level == Level::Error);
@@ -236,7 +236,7 @@ impl Diagnostics {
     }
 }
 
-/// Whether a statement leaves the conditions of the one before. On MySQL it has to ask for their number.
+/// Whether a statement preserves earlier conditions. On MySQL it must also read their count.
 fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
     let reads = |at| tokens.is_keyword(at, "FROM") && !tokens.is_keyword(at + 1, "DUAL");
@@ -250,8 +250,8 @@ fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
         && (mode.is_mariadb() || (0..tokens.len()).any(counts))
 }
 
-/// Gives the row that a message tells of its number in the whole statement, and returns that. `numbers` are those of the
-/// rows that the server has got.
+/// Rewrites the row number in `message` to its number in the whole statement, and returns it.
+/// `numbers` holds those numbers for the rows that the server received.
 pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
     const BEFORE: &[u8] = b" at row ";
     let start = match memchr::memmem::rfind(message, BEFORE) {
@@ -266,8 +266,8 @@ pub(crate) fn renumber(message: &mut Vec<u8>, numbers: &[u64]) -> Option<u64> {
     Some(number)
 }
 
-/// Adds the figures of the info texts of several shards' OK packets (`Records: 2
-/// Duplicates: 0  Warnings: 0`); None when their words differ.
+/// Sums the counts in the info strings of several shards' OK packets (`Records: 2  Duplicates: 0
+/// Warnings: 0`); `None` if their labels differ.
 pub(crate) fn add_infos(infos: &[Bytes]) -> Option<String> {
     let words = |info: &Bytes| -> Option<Vec<String>> {
         Some(std::str::from_utf8(info).ok()?.split_whitespace().map(str::to_owned).collect())

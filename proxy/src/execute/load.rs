@@ -1,4 +1,4 @@
-//! Lines of a client's file for LOAD DATA: every shard asks for a file and is given its own lines.
+//! Distributes a client's LOAD DATA file: each shard requests a file and receives its own lines.
 
 use super::write::{Answered, Running};
 use crate::{
@@ -16,19 +16,19 @@ use shardline_wire::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Bytes of lines in one packet: less than any server's limit.
+/// Bytes of lines per packet; below any server's packet limit.
 const PACKET_BYTES: usize = 64 * 1024;
 
-/// Lines for each shard.
+/// The lines of a file, split by shard.
 #[derive(Debug, Default)]
 pub(crate) struct Portions(BTreeMap<ShardId, Portion>);
 
-/// Lines for one shard.
+/// The lines destined for one shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Portion {
-    /// As they are sent.
+    /// The lines, as sent.
     pub(crate) text: Bytes,
-    /// What number each has in the client's file.
+    /// The number of each line in the client's file.
     pub(crate) numbers: Arc<[u64]>,
 }
 
@@ -47,8 +47,8 @@ impl Portions {
 }
 
 impl Executor {
-    /// Gives the shards their lines, all at once, when each has asked for a file. What fails is
-    /// answered; the others' answers are next.
+    /// Waits for each shard's file request, then sends all shards their lines concurrently. Failed
+    /// parts move to `answered`; the others are returned with their responses pending.
     pub(super) async fn hand_out<'a>(
         &mut self,
         running: Vec<Running<'a>>,
@@ -65,7 +65,7 @@ impl Executor {
                 }
             }
         }
-        // Variables keep what the last line says: its shard is read back last.
+        // User variables keep the last line's values, so its shard is read back last.
         asking.sort_by_key(|part| {
             portions
                 .get(part.connection.shard())
@@ -76,7 +76,7 @@ impl Executor {
             let text = portions.get(part.connection.shard()).map(|portion| portion.text.clone());
             send_lines(&mut part.connection, text.unwrap_or_default())
         }));
-        // A server that was told to stop takes the rest all the same, and then says why.
+        // A killed statement still reads the rest of the file before returning its error.
         let (sent, _) = self.working(&places, sent).await?;
         let mut given = Vec::with_capacity(asking.len());
         for (part, sent) in asking.into_iter().zip(sent) {
@@ -91,7 +91,7 @@ impl Executor {
         Ok(given)
     }
 
-    /// A server's request for the file.
+    /// Reads the responses to a part's preamble, then the server's file request.
     async fn read_request(
         &mut self,
         part: &mut Running<'_>,
@@ -104,7 +104,7 @@ impl Executor {
         }
     }
 
-    /// The answer to LOAD DATA LOCAL: a request for the file.
+    /// Reads the response to LOAD DATA LOCAL, which must be a file request.
     pub(super) async fn read_file_request(
         &mut self,
         connection: &mut PooledConnection,
@@ -124,7 +124,7 @@ impl Executor {
                     Err(error) => Err(connection.unreadable(error).into()),
                 }
             }
-            _ => Err(connection.unexpected("no request for a file").into()),
+            _ => Err(connection.unexpected("expected a LOCAL INFILE request").into()),
         })
     }
 }
@@ -133,7 +133,7 @@ fn place(connection: &PooledConnection) -> Place {
     Place { shard: connection.shard(), thread: connection.thread_id() }
 }
 
-/// The file, which ends with an empty packet.
+/// Sends the file, terminated by an empty packet.
 async fn send_lines(connection: &mut PooledConnection, text: Bytes) -> Result<(), BackendError> {
     for packet in text.chunks(PACKET_BYTES) {
         connection.wire().queue_packet(packet);

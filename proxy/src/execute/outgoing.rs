@@ -1,5 +1,4 @@
-//! A client's statement on its way to a shard: a text, or the execution of a prepared
-//! statement.
+//! A client's statement as sent to a shard: a text query or a prepared statement execution.
 
 use super::answer::Protocol;
 use shardline_backend::{BackendConnection, BackendError};
@@ -8,16 +7,16 @@ use shardline_wire::{
     statement::{CURSOR_NONE, LongData, Parameter, ParameterType, encode_execute},
 };
 
-/// What is sent for a statement.
+/// The command that carries a statement to a shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Outgoing<'a> {
     /// COM_QUERY with this text.
     Query(&'a [u8]),
-    /// The text is prepared on the connection (or is already) and executed.
+    /// COM_STMT_EXECUTE, after preparing the statement on the connection if necessary.
     Execute {
-        /// The text with its `?`.
+        /// The SQL text, with `?` placeholders.
         sql: &'a [u8],
-        /// The parameters; none when they were replaced by literals.
+        /// The parameters; empty if they were replaced by literals.
         parameters: Parameters<'a>,
     },
 }
@@ -25,17 +24,15 @@ pub(crate) enum Outgoing<'a> {
 /// Parameters of an execution.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Parameters<'a> {
-    /// Types.
     pub(crate) types: &'a [ParameterType],
-    /// Values.
     pub(crate) values: &'a [Parameter<'a>],
     /// Long data, sent before the execution.
     pub(crate) long: Option<&'a LongData>,
 }
 
 impl<'a> Outgoing<'a> {
-    /// A text whose rows come back in `protocol`. What returns no rows needs no
-    /// preparation: its answer is the same in both.
+    /// Wraps SQL without parameters so that its rows come back in `protocol`. A statement that
+    /// returns no rows is not prepared: its response is the same in both protocols.
     pub(crate) fn literal(sql: &'a [u8], protocol: Protocol, returns_rows: bool) -> Self {
         match protocol {
             Protocol::Binary if returns_rows => {
@@ -45,14 +42,14 @@ impl<'a> Outgoing<'a> {
         }
     }
 
-    /// The text.
+    /// Returns the SQL text.
     pub(crate) fn sql(&self) -> &'a [u8] {
         match self {
             Outgoing::Query(sql) | Outgoing::Execute { sql, .. } => sql,
         }
     }
 
-    /// Another text with the same parameters.
+    /// Replaces the SQL text, keeping the parameters.
     pub(crate) fn with_sql(self, sql: &'a [u8]) -> Self {
         match self {
             Outgoing::Query(_) => Outgoing::Query(sql),
@@ -60,7 +57,7 @@ impl<'a> Outgoing<'a> {
         }
     }
 
-    /// What of it the server reads as a query.
+    /// Returns the text sent with COM_QUERY; empty for a prepared statement.
     pub(crate) fn text(&self) -> &'a [u8] {
         match self {
             Outgoing::Query(sql) => sql,
@@ -68,7 +65,7 @@ impl<'a> Outgoing<'a> {
         }
     }
 
-    /// Whether the statement must be prepared before [`Outgoing::queue`].
+    /// Returns the SQL to prepare before [`Outgoing::queue`], if any.
     pub(crate) fn needs_preparation(&self) -> Option<&'a [u8]> {
         match self {
             Outgoing::Query(_) => None,
@@ -76,7 +73,7 @@ impl<'a> Outgoing<'a> {
         }
     }
 
-    /// Queues the statement; `prepared` is its number on the connection.
+    /// Queues the statement. `prepared` is its statement id on the connection.
     pub(crate) fn queue(
         &self,
         connection: &mut BackendConnection,
@@ -97,7 +94,7 @@ impl<'a> Outgoing<'a> {
                 connection.response_begins().queue_with(|out| {
                     encoded = encode_execute(prepared, CURSOR_NONE, types, values, out);
                 });
-                // What is queued by halves is never sent: the connection is given up.
+                // A partly queued command is never sent, because the connection is closed.
                 encoded.map_err(|error| connection.unreadable(error))?;
             }
         }

@@ -23,10 +23,10 @@ use shardline_router::{
 };
 use shardline_wire::session_track::SessionChange;
 
-/// With it FOUND_ROWS() says how many rows there are without LIMIT.
+/// The modifier that makes FOUND_ROWS() ignore LIMIT.
 const COUNTS_FOUND_ROWS: &[u8] = b"SQL_CALC_FOUND_ROWS";
 
-/// In the text for a shard it has an argument: without one the session's value stands there.
+/// In shard SQL this call always has an argument; the planner inlines the form without one.
 const SETS_INSERT_ID: &[u8] = b"LAST_INSERT_ID(";
 
 async fn number(
@@ -38,7 +38,7 @@ async fn number(
     Ok(value.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()))
 }
 
-/// Whether the text for a shard may call LAST_INSERT_ID(expr).
+/// Whether the shard SQL may call LAST_INSERT_ID(expr).
 pub(crate) fn sets_insert_id(sql: &[u8]) -> bool {
     let name = &SETS_INSERT_ID[..SETS_INSERT_ID.len() - 1];
     sql.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name))
@@ -52,7 +52,7 @@ pub(crate) async fn read_insert_id(
 }
 
 impl Executor {
-    /// Keeps what FOUND_ROWS() says on a connection.
+    /// Copies the connection's FOUND_ROWS() into the session.
     pub(crate) async fn read_found_rows(
         &mut self,
         connection: &mut BackendConnection,
@@ -63,14 +63,14 @@ impl Executor {
         Ok(())
     }
 
-    /// Keeps what FOUND_ROWS() and LAST_INSERT_ID() say where the connection alone knows it.
+    /// Reads back FOUND_ROWS() and LAST_INSERT_ID() when the response did not carry them.
     pub(super) async fn read_back_numbers(
         &mut self,
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), BackendError> {
         let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
-        // Where no row was found it was not set. What DO has set came in its OK packet.
+        // With no rows, LAST_INSERT_ID(expr) was not called. DO reports it in its OK packet.
         let has_rows = self.values.found_rows > 0;
         if has(COUNTS_FOUND_ROWS) {
             self.read_found_rows(connection).await?;
@@ -99,7 +99,7 @@ const CHARACTER_SETS: [&str; 4] = [
     "collation_connection",
 ];
 
-/// The assignments of one SET that a server makes.
+/// The assignments of one SET that run on a server.
 #[derive(Debug, Default)]
 pub(crate) struct ServerPart {
     /// `SET` list, in order.
@@ -108,11 +108,11 @@ pub(crate) struct ServerPart {
     pub(crate) variables: Vec<String>,
     /// User variables to read back.
     user_variables: Vec<String>,
-    /// The character sets are read back.
+    /// Whether to read back the character sets.
     names: bool,
-    /// The client's own is among them.
+    /// Whether `character_set_client` is assigned.
     pub(crate) client: bool,
-    /// `SET SESSION TRANSACTION`: statements of their own.
+    /// `SET SESSION TRANSACTION` statements, which run separately.
     pub(crate) transaction: Vec<String>,
 }
 
@@ -154,8 +154,8 @@ impl ServerPart {
         (self.names, self.client) = (true, true);
     }
 
-    /// Sets everything on a connection that has `state`, and reads it back. The list was `made` if it did not fail: servers
-    /// check all of it before they set anything, so that one that fails leaves everything as it was.
+    /// Runs the assignments on a connection with `state`, and reads the values back. Sets `made` if
+    /// the SET list succeeded; servers validate it first, so a failed list changes nothing.
     pub(crate) async fn apply(
         &self,
         connection: &mut BackendConnection,
@@ -175,19 +175,19 @@ impl ServerPart {
         let (state, mode) = self.read_back(connection, state.clone()).await?;
         let mut applied = state.clone();
         if self.variables.iter().any(|name| name == LOCK_WAIT_TIMEOUT) {
-            // It was set as the client wrote it, in a transaction over several shards too.
+            // The client's value was applied as is, even in a multi-shard transaction.
             applied.set_lock_waits(LockWaits::AsSet);
         }
         connection.note_applied(applied);
         Ok((state, mode))
     }
 
-    /// What a connection has where the list was made and its values are not known: all of that is set again.
+    /// Returns `state` with the assigned variables marked unknown, so that they are set again.
     pub(crate) fn unsure(&self, state: &SessionState) -> SessionState {
         let mut unsure = state.clone();
         let Ok(unknown) = SqlLiteral::text(b"\0unknown", None) else { return unsure };
         for name in &self.variables {
-            // What cannot be kept was refused before it was sent.
+            // Variables that cannot be stored were rejected before they were sent.
             let _ = unsure.set_variable(name, unknown.clone());
         }
         for name in &self.user_variables {
@@ -224,7 +224,7 @@ impl ServerPart {
             in_utf8(connection, &state, &format!("SELECT {}{ONE}", items.join(", "))).await?;
         let mode = self.keep(&variables, &result, &mut state)?;
         if let Some(place) = variables.iter().position(|name| name == "timestamp") {
-            // A clock that runs again tells the time too, and must not be stopped by that on other connections.
+            // An unpinned `timestamp` also returns a value, which must not pin other connections.
             let again =
                 in_utf8(connection, &state, &format!("SELECT @@session.timestamp{ONE}")).await?;
             if result.rows.first().and_then(|row| row.get(place)) != Some(&first_value(&again)) {
@@ -240,7 +240,7 @@ impl ServerPart {
         result: &TextResult,
         state: &mut SessionState,
     ) -> Result<Option<SqlMode>, SqlError> {
-        let unreadable = || SqlError::internal("a shard did not tell the values that were set");
+        let unreadable = || SqlError::internal("a shard did not return the assigned values");
         let row = result.rows.first().ok_or_else(unreadable)?;
         let mut mode = None;
         for (index, name) in variables.iter().enumerate() {
@@ -250,13 +250,16 @@ impl ServerPart {
                 let text =
                     String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned();
                 let parsed = SqlMode::parse(&text).map_err(|error| {
-                    SqlError::not_supported(error.to_string(), "leave ORACLE out of sql_mode")
+                    SqlError::not_supported(error.to_string(), "remove ORACLE from sql_mode")
                 })?;
                 mode = Some(parsed);
             }
             if name == "completion_type" && value.as_deref() != Some(b"NO_CHAIN") {
-                let what = "COMMIT and ROLLBACK do not go by completion_type";
-                return Err(SqlError::not_supported(what, "write AND CHAIN or RELEASE"));
+                let what = "only completion_type = NO_CHAIN is supported";
+                return Err(SqlError::not_supported(
+                    what,
+                    "add AND CHAIN or RELEASE to COMMIT and ROLLBACK",
+                ));
             }
             let literal = system_variable_literal(column, value.as_deref());
             let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
@@ -275,7 +278,7 @@ impl ServerPart {
     }
 }
 
-/// The end of a query for one row: `sql_select_limit` may be 0.
+/// Suffix for single-row queries, because `sql_select_limit` may be 0.
 pub(crate) const ONE: &str = " LIMIT 1";
 
 async fn read_names(connection: &mut BackendConnection) -> Result<Names, BackendFailure> {
@@ -296,13 +299,13 @@ async fn read_names(connection: &mut BackendConnection) -> Result<Names, Backend
             let names = Names::new(client, results.as_deref(), collation);
             names.map_err(|error| BackendFailure::Told(SqlError::internal(error.to_string())))
         }
-        _ => {
-            Err(BackendFailure::Told(SqlError::internal("a shard did not tell its character sets")))
-        }
+        _ => Err(BackendFailure::Told(SqlError::internal(
+            "a shard did not return its character sets",
+        ))),
     }
 }
 
-/// Asks with results in UTF-8, whatever the session reads.
+/// Runs a query with UTF-8 results, regardless of the session's `character_set_results`.
 async fn in_utf8(
     connection: &mut BackendConnection,
     state: &SessionState,
@@ -335,7 +338,7 @@ impl From<SqlError> for BackendFailure {
     }
 }
 
-/// The names of the user variables in a statement, in lower case, each once.
+/// Returns the distinct, lowercase names of the user variables in a statement.
 pub(crate) fn user_variables_of(sql: &[u8], mode: SqlMode) -> Vec<String> {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return Vec::new() };
     let mut names = Vec::new();
@@ -361,13 +364,13 @@ pub(crate) fn user_variables_of(sql: &[u8], mode: SqlMode) -> Vec<String> {
 }
 
 impl Executor {
-    /// What a connection has that had `state`, after a statement has failed which may have assigned variables.
+    /// Returns a connection's state after a failed statement that may have assigned variables.
     pub(crate) fn unsure_of_variables(&self, state: SessionState, sql: &[u8]) -> SessionState {
         ServerPart { user_variables: user_variables_of(sql, self.mode), ..ServerPart::default() }
             .unsure(&state)
     }
 
-    /// User variables that a statement has assigned, read back from its connection.
+    /// Reads back the user variables that a statement assigned on its connection.
     pub(crate) async fn read_back_variables(
         &mut self,
         connection: &mut BackendConnection,

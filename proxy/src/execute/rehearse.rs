@@ -1,8 +1,7 @@
-//! `Rehearse` plans: writes that no shard can do by itself. The rows that they need are locked on
-//! their shards and brought to temporary tables of one server, as those of a `Compute` plan are;
-//! the statement runs there as it is written; what it has made of the rows is then written on the
-//! shards, by primary key, in the same transaction. What the client is told is what the server
-//! has said.
+//! Executes `Rehearse` plans (staged writes), which cannot be pushed down to the shards. The rows
+//! needed are locked on their shards and copied to temporary tables on a compute node, as for a
+//! `Compute` plan. The statement runs there unchanged. Its row changes are then applied to the
+//! shards by primary key in the same transaction, and the client gets the compute node's response.
 
 mod batch;
 mod follow;
@@ -36,7 +35,7 @@ use shardline_wire::{
 };
 use std::sync::Arc;
 
-/// What the server said to the statement.
+/// The compute node's response to the statement.
 struct Rehearsed {
     forwarded: Forwarded,
     capabilities: Capabilities,
@@ -45,7 +44,7 @@ struct Rehearsed {
     last_insert_id: Option<u64>,
 }
 
-/// The shards that are written by one statement.
+/// The state of applying one staged write to the shards.
 struct Applying<'a> {
     plan: &'a Rehearsal,
     note: &'a Note,
@@ -53,8 +52,8 @@ struct Applying<'a> {
 }
 
 impl Executor {
-    /// Does the write on copies and then on the shards. The catalog is given up before the
-    /// commit, which takes a newer one.
+    /// Runs the write on temporary copies, then applies it to the shards. `catalog` is released
+    /// before the commit, which takes a newer one.
     pub(crate) async fn run_rehearsal(
         &mut self,
         plan: &Rehearsal,
@@ -100,13 +99,13 @@ impl Executor {
             Err(failure) => Err(failure),
         };
         match &applied {
-            // The connection is taken to have what the session has, and it has not all of it.
+            // The connection is marked as having the full session state, but has only part.
             Ok(_) if run.traits.assigns_variables => scratch.give_up(),
             Ok(_) => match scratch.run("ROLLBACK").await {
                 Ok(()) => scratch.clear().await,
                 Err(_) => scratch.give_up(),
             },
-            // Closing the connection takes its tables away, and stops what it still does.
+            // Closing the connection drops its tables and stops any running statement.
             Err(_) => {
                 scratch.give_up();
                 self.undo_steps(&applying.steps).await;
@@ -115,7 +114,7 @@ impl Executor {
         applied
     }
 
-    /// Brings the rows, and runs the statement.
+    /// Fetches the rows and runs the statement on the compute node.
     async fn rehearse_on(
         &mut self,
         scratch: &mut Scratch,
@@ -141,7 +140,7 @@ impl Executor {
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.number_rows(scratch, plan, &run).await?;
-        // Nothing but temporary tables may be written, and a sequence.
+        // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
         scratch.run(&format!("START TRANSACTION READ {access}")).await?;
         let sets_id = sets_insert_id(run.outgoing.sql());
@@ -167,7 +166,7 @@ impl Executor {
         Ok(Rehearsed { forwarded, capabilities, insert_id, last_insert_id })
     }
 
-    /// What the statement runs under: what the session has set, and plain numbering of rows.
+    /// Returns the session state, with the AUTO_INCREMENT increment and offset set to 1.
     fn rehearsing_state(&self) -> Result<SessionState, Failure> {
         let mut state = self.state_alone();
         for name in ["auto_increment_increment", "auto_increment_offset"] {
@@ -177,7 +176,7 @@ impl Executor {
         Ok(state)
     }
 
-    /// Runs the statement, and forwards all of its answer but the end.
+    /// Runs the statement and forwards its response, except the last packet.
     async fn forward_rehearsed(
         &mut self,
         scratch: &mut Scratch,
@@ -197,7 +196,10 @@ impl Executor {
         };
         match (&forwarded.error, forwarded.end.kind) {
             (Some(error), _) => Err(server_error(error).into()),
-            (None, EndKind::Err) => Err(SqlError::internal("an error without its text").into()),
+            (None, EndKind::Err) => {
+                Err(SqlError::internal("the compute node returned an error without a message")
+                    .into())
+            }
             (None, EndKind::Ok | EndKind::RowsEnd) => Ok(forwarded),
         }
     }
@@ -218,7 +220,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Asks a shard something inside the transaction.
+    /// Runs a query on a shard inside the transaction and returns its rows.
     pub(crate) async fn ask_branch(
         &mut self,
         shard: ShardId,

@@ -1,5 +1,5 @@
-//! Forwards one response of a backend to the client without decoding it. Nothing is read
-//! from the backend while the client has not taken what was read before.
+//! Forwards one backend response to the client without decoding it. Applies backpressure: nothing
+//! more is read from the backend until the client has accepted the previous bytes.
 
 use super::client::Client;
 use crate::{
@@ -21,71 +21,70 @@ use std::task::{Context, Poll};
 /// One response to forward.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Relay {
-    /// What was asked.
+    /// The kind of request being answered.
     pub(crate) request: Request,
-    /// What the backend connection agreed.
+    /// The capabilities negotiated with the backend.
     pub(crate) capabilities: Capabilities,
     /// Whether the last packet is left in the backend's slab.
     pub(crate) end_packet: EndPacket,
 }
 
-/// Why a response was not forwarded to its end.
+/// Why a response was not forwarded completely.
 #[derive(Debug)]
 pub(crate) enum RelayFailure {
-    /// The backend is lost.
+    /// The backend connection was lost.
     Backend {
-        /// Why.
+        /// The connection error.
         reason: String,
-        /// What the client has of the response.
+        /// How much of the response the client received.
         sent: Sent,
     },
-    /// The client is gone; the backend is still at work.
+    /// The client disconnected; the backend is still running the statement.
     Client(ClientLost),
 }
 
-/// How far a response had come when it broke off.
+/// How much of a response had been sent when it was interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
-    /// The client has seen nothing of it.
+    /// Nothing was sent.
     Nothing,
-    /// Whole packets: an error can follow.
+    /// Complete packets were sent, so an error packet can follow.
     Packets,
-    /// A part of a packet: the connection cannot go on.
+    /// A partial packet was sent, so the connection must be closed.
     Broken,
 }
 
-/// A response on its way. Its packets keep their numbers, so it must be the first to the
-/// client's command.
+/// A response being forwarded. Its packets keep their sequence numbers, so it must be the first
+/// result of the client's command.
 #[derive(Debug)]
 pub(crate) struct Relaying {
     tracker: ResponseTracker,
     end_packet: EndPacket,
     sent: Sent,
-    /// Bytes at the front of what the backend has sent that the client is to have next.
+    /// Bytes at the front of the backend's buffer that are ready to forward.
     due: usize,
     complete: bool,
     error: Option<ErrPacket>,
 }
 
-/// How far [`Relaying::poll_quick`] came.
+/// The result of [`Relaying::poll_quick`].
 #[derive(Debug)]
 pub(crate) enum Quick {
-    /// The response was forwarded to its end, as [`Relaying::end`] says.
+    /// The response was forwarded completely; see [`Relaying::end`].
     Ended,
-    /// There is more to do than to forward: [`Relaying::run`] goes on.
+    /// The fast path cannot continue; [`Relaying::run`] takes over.
     Stuck,
-    /// The response broke off.
+    /// The response was interrupted.
     Failed(RelayFailure),
 }
 
 impl Relaying {
-    /// Whether anything of the response was forwarded.
+    /// Whether any part of the response was forwarded.
     pub(crate) fn has_begun(&self) -> bool {
         self.sent != Sent::Nothing
     }
 
-    /// Forwards as long as nothing is in the way: the client takes all bytes at once, and
-    /// nobody interrupts.
+    /// Fast path: forwards while the client accepts all bytes at once and no kill arrives.
     pub(crate) fn poll_quick(
         &mut self,
         backend: &mut Connection,
@@ -133,8 +132,8 @@ impl Relaying {
         }
     }
 
-    /// Forwards the response as it comes, to its end. `interrupt` is called once, for KILL
-    /// QUERY: the backend's error is then the response.
+    /// Streams the response to its end. `interrupt` is called once on KILL QUERY; the backend's
+    /// error then becomes the response.
     pub(crate) async fn run(
         &mut self,
         backend: &mut Connection,
@@ -159,7 +158,7 @@ impl Relaying {
                 event = interruption(client, kill, interrupt.is_some()) => match event {
                     Interruption::Query => {
                         if kill.is_deadlock() && self.tracker.hold_end() {
-                            // The client is told of the deadlock, not of the kill.
+                            // The client gets a deadlock error instead of the kill error.
                             self.end_packet = EndPacket::Hold;
                         }
                         if let Some(interrupt) = interrupt.take() {
@@ -177,13 +176,13 @@ impl Relaying {
         self.end_packet == EndPacket::Hold
     }
 
-    /// How the response ended, once it has.
+    /// Returns how the response ended; valid once it is complete.
     pub(crate) fn followed(&self) -> &End {
         self.tracker.end()
     }
 
-    /// The same, to go on with the connection, and the error when the response was
-    /// nothing else. The number of a held packet is free again.
+    /// Finishes the relay. Returns how the response ended, and the error if that was the whole
+    /// response. The sequence number of a held packet becomes available again.
     pub(crate) fn end(
         &mut self,
         backend: &mut Connection,
@@ -209,7 +208,7 @@ impl Relaying {
         }
     }
 
-    /// Finds what may be forwarded of what has come.
+    /// Determines how many buffered bytes can be forwarded.
     fn look(&mut self, backend: &Connection) -> Result<(), RelayFailure> {
         if self.due > 0 || self.complete {
             return Ok(());
@@ -235,7 +234,7 @@ impl Relaying {
 }
 
 impl Relay {
-    /// The response to a statement that was sent: nothing of it is forwarded yet.
+    /// Starts relaying the response to a statement that was sent.
     pub(crate) fn begin(self) -> Relaying {
         Relaying {
             tracker: ResponseTracker::new(self.request, self.capabilities, self.end_packet),
@@ -247,8 +246,8 @@ impl Relay {
         }
     }
 
-    /// Forwards the response packet by packet with the client's own numbers, after other
-    /// results of the same command. The end packet is returned and not sent.
+    /// Forwards the response packet by packet, renumbered to follow earlier results of the same
+    /// command. The last packet is returned instead of sent.
     pub(crate) async fn run_numbered(
         self,
         backend: &mut Connection,
@@ -261,7 +260,7 @@ impl Relay {
         let mut sent = Sent::Nothing;
         let mut interrupt = Some(interrupt);
         let mut scratch = BytesMut::new();
-        // The number of the columns comes first.
+        // The first packet is the column count.
         let mut packets = 0_usize;
         loop {
             let payload = tokio::select! {
@@ -311,20 +310,20 @@ const NOT_NULL: u16 = 1;
 /// NO_DEFAULT_VALUE_FLAG.
 const NO_DEFAULT: u16 = 4_096;
 
-/// What columns are in the client's eyes, where the server that answers has them from elsewhere.
+/// Column metadata to report when the responding server has only copies of the source tables.
 #[derive(Debug, Default)]
 pub(crate) enum ShownAs {
-    /// What it says.
+    /// The server's own metadata, unchanged.
     #[default]
     Own,
-    /// Others, by their places; only the name is its own.
+    /// Replacement definitions by position; the server's column names are kept.
     Columns(Vec<Option<ColumnDefinition>>),
-    /// Those of the table that has a derived table's rows come from where these do.
+    /// Source definitions for the columns of a materialized derived table.
     Derived { columns: Vec<ColumnDefinition>, reads_through: bool },
 }
 
 impl ShownAs {
-    /// What is sent instead of a packet that defines a column; other packets are none.
+    /// Returns the replacement for a column definition packet; `None` keeps the packet.
     fn column(&self, place: usize, payload: &Bytes) -> Option<ColumnDefinition> {
         match self {
             Self::Own => None,
@@ -332,9 +331,9 @@ impl ShownAs {
                 let known = columns.get(place)?.as_ref()?;
                 let ColumnDefinition { name, kind, flags, charset, length, .. } =
                     ColumnDefinition::decode(payload).ok()?;
-                // Its values come as what they are there.
+                // The type must match the wire format of the values that the server sends.
                 let kind = if known.kind.layout() == kind.layout() { known.kind } else { kind };
-                // Totals have no key.
+                // WITH ROLLUP rows have NULL keys.
                 let flags = known.flags & (flags | !NOT_NULL);
                 let length = if charset == known.charset { known.length } else { length };
                 Some(ColumnDefinition { name, kind, flags, charset, length, ..known.clone() })
@@ -344,7 +343,7 @@ impl ShownAs {
                 let own = own.filter(|own| own.org_table[..] == *DERIVED_TABLE.as_bytes())?;
                 let source = columns.iter().find(|source| source.name == own.org_name)?;
                 let org_table = source.org_table.clone();
-                // What is computed has no default to lack.
+                // A computed column never has the NO_DEFAULT_VALUE flag.
                 let lacks = if org_table.is_empty() { NO_DEFAULT } else { 0 };
                 let flags = own.flags & !lacks;
                 let schema = source.schema.clone();
@@ -355,10 +354,10 @@ impl ShownAs {
     }
 }
 
-/// Bytes that are queued for the client before they are sent.
+/// Bytes queued for the client that trigger a flush.
 pub(crate) const FLUSH_BYTES: usize = 64 * 1024;
 
-/// What ends the wait for a backend.
+/// An event that interrupts the wait for a backend.
 pub(crate) enum Interruption {
     /// KILL QUERY.
     Query,

@@ -1,5 +1,5 @@
-//! `Scatter` plans: the parts run on their shards at the same time, their rows are merged
-//! as a stream. Nothing is read from a shard before the merge needs it.
+//! Executes `Scatter` plans: the parts run on their shards concurrently, and their rows are merged
+//! as a stream. Nothing is read from a shard until the merge needs it.
 
 use super::{
     Position,
@@ -30,11 +30,11 @@ use shardline_wire::{
 };
 use std::{future::poll_fn, ops::Range, task::Poll};
 
-/// Rows that a merge may keep.
+/// Maximum number of rows that a merge may keep in memory.
 const ROWS_MAX: usize = 10_000_000;
-/// Rows of one part that are given to the merge before it goes on.
+/// Maximum number of rows fed to the merge from one part at a time.
 const ROWS_AHEAD: usize = 256;
-/// Bytes of rows that nobody needs and that are read all the same to keep a connection.
+/// Maximum bytes of unneeded rows that are drained to keep a connection.
 const DRAIN_BYTES_MAX: usize = 256 * 1024;
 
 /// A shard's part of the statement.
@@ -42,18 +42,18 @@ struct Source {
     shard: ShardId,
     connection: PooledConnection,
     warnings: u16,
-    /// Its columns were read.
+    /// Whether the column definitions have been read.
     head_read: bool,
     ended: bool,
     failed: bool,
 }
 
-/// All parts.
+/// All parts of a statement.
 #[derive(Default)]
 pub(super) struct Sources {
     all: Vec<Source>,
-    /// KILL QUERY that was passed on. A connection is not used again before its kill is
-    /// over, or the kill would meet the next statement.
+    /// KILL QUERY requests in flight. A connection is not reused until its kill completes, or the
+    /// kill could hit the next statement.
     kills: Vec<tokio::task::JoinHandle<()>>,
 }
 
@@ -62,12 +62,12 @@ impl Sources {
         self.all.len()
     }
 
-    /// Whether any of them has more to say.
+    /// Whether any part still has rows to read.
     pub(super) fn any_left(&self) -> bool {
         self.all.iter().any(|source| !source.ended)
     }
 
-    /// The client is not told of their warnings.
+    /// Discards the parts' warnings so that the client does not see them.
     pub(super) fn forget_warnings(&mut self) {
         self.all.iter_mut().for_each(|source| source.warnings = 0);
     }
@@ -82,7 +82,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let Statement { protocol, position, .. } = *statement;
         if plan.traits.writes {
-            return Err(SqlError::internal("a scatter that writes was planned").into());
+            return Err(SqlError::internal("a scatter plan must not write").into());
         }
         let prepared = with_parameters(plan, statement);
         let outgoing = |sql| prepared.unwrap_or_else(|| Outgoing::literal(sql, protocol, true));
@@ -93,7 +93,7 @@ impl Executor {
         closed
     }
 
-    /// Sends all parts before any answer is waited for; `outgoing` says what goes for a part's text.
+    /// Sends all parts before waiting for any response. `outgoing` wraps each part's SQL.
     pub(super) async fn send_parts<'a>(
         &mut self,
         parts: &'a [ShardStatement],
@@ -142,7 +142,7 @@ impl Executor {
         }
     }
 
-    /// A part failed before or in its answer: what the client is told.
+    /// Returns the client's error for a part that failed before or during its response.
     async fn lost_part(
         &mut self,
         connection: &mut PooledConnection,
@@ -163,7 +163,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let mut merger = self.open_merger(plan, protocol, sources).await?;
         if !self.transaction.is_transactional() {
-            // Every shard has begun to answer: its rows are those of now, wherever they go.
+            // Every shard has started to respond, so a later cutover cannot affect the result.
             self.in_use = None;
         }
         let visible = merger.visible_columns().unwrap_or_default();
@@ -172,13 +172,13 @@ impl Executor {
         }
         let header = header_packets(visible, self.client.capabilities, self.status(position));
         let mut rows_sent = 0;
-        // Until the client has some of it, the merge may be given up.
+        // Until rows are sent to the client, the merge can fall back to a compute plan.
         let (mut first, mut bytes) = (Vec::new(), 0);
         while bytes < FLUSH_BYTES
             && let Some(row) = self.next_merged(&mut merger, sources).await?
         {
             bytes += row.len();
-            // Its hidden columns may be long, and must not be kept with it.
+            // Copy the row so that its hidden columns, which may be long, are freed.
             first.push(if plan.merge.hidden > 0 { Bytes::copy_from_slice(&row) } else { row });
         }
         self.client.queue_all(&header);
@@ -209,7 +209,7 @@ impl Executor {
         Ok(())
     }
 
-    /// A merge that knows the columns of all parts.
+    /// Creates a merger and reads the column definitions of all parts.
     pub(super) async fn open_merger(
         &mut self,
         plan: &Scatter,
@@ -227,7 +227,7 @@ impl Executor {
         for index in 0..sources.all.len() {
             let columns = self.read_head(sources, index).await?;
             merger.columns(index, &columns).map_err(|error| match error {
-                // A user variable that is NULL has the type that it last had on each connection.
+                // A NULL user variable keeps its last type, which can differ between connections.
                 MergeError::ColumnsDiffer { .. } | MergeError::NeedsServer => {
                     SqlError::unmerged(error.to_string()).into()
                 }
@@ -237,7 +237,7 @@ impl Executor {
         Ok(merger)
     }
 
-    /// The next row of the whole; None behind the last.
+    /// Returns the next merged row, or `None` at the end.
     pub(super) async fn next_merged(
         &mut self,
         merger: &mut Merger,
@@ -260,7 +260,7 @@ impl Executor {
         }
     }
 
-    /// The first packets of a part's answer: its columns.
+    /// Reads the column definitions that start a part's response.
     pub(super) async fn read_head(
         &mut self,
         sources: &mut Sources,
@@ -268,7 +268,7 @@ impl Executor {
     ) -> Result<Vec<ColumnDefinition>, Failure> {
         let head = self.read_packet(sources, index).await?;
         if head.first() == Some(&OK) {
-            return Err(SqlError::internal("a shard answered a read without rows").into());
+            return Err(SqlError::internal("a shard returned no result set for a read").into());
         }
         let decoded = column::decode_count(&head);
         let count = self.decoded(sources, index, decoded).await?;
@@ -285,7 +285,7 @@ impl Executor {
         Ok(columns)
     }
 
-    /// Gives the merge the rows that have come, and waits for some when there are none.
+    /// Feeds buffered rows to the merge, waiting for some if there are none.
     async fn feed(
         &mut self,
         sources: &mut Sources,
@@ -315,7 +315,7 @@ impl Executor {
         }
     }
 
-    /// A packet of a part's rows that has come already. An ERR packet is the statement's error.
+    /// Returns a part's next packet if it is buffered. An ERR packet fails the statement.
     pub(super) async fn try_packet(
         &mut self,
         sources: &mut Sources,
@@ -331,7 +331,7 @@ impl Executor {
         }
     }
 
-    /// Waits until bytes of any of these parts came, while the client and KILL are watched.
+    /// Waits for data from any of `parts`, while watching for a client disconnect or KILL.
     pub(super) async fn wait_for_parts(
         &mut self,
         sources: &mut Sources,
@@ -373,7 +373,7 @@ impl Executor {
         }
     }
 
-    /// A packet of a part's rows; None is its end.
+    /// Returns the packet if it is a row, or `None` if it ends the part's result.
     pub(super) async fn row_or_end(
         &mut self,
         sources: &mut Sources,
@@ -411,7 +411,7 @@ impl Executor {
         }
     }
 
-    /// The next packet of a part. An ERR packet is the statement's error.
+    /// Reads a part's next packet. An ERR packet fails the statement.
     async fn read_packet(&mut self, sources: &mut Sources, index: usize) -> Result<Bytes, Failure> {
         loop {
             match sources.all[index].connection.wire().try_read_packet() {
@@ -459,8 +459,8 @@ impl Executor {
         }
     }
 
-    /// Gives the connections back. Rows that nobody needs are read when they are few or
-    /// when the connection is a part of a transaction; otherwise it is closed.
+    /// Releases the connections. Unread rows are drained if they are few or the connection belongs
+    /// to a transaction; otherwise the connection is closed.
     pub(super) async fn close_sources(
         &mut self,
         mut sources: Sources,
@@ -478,7 +478,7 @@ impl Executor {
         }
         for mut source in sources.all {
             if !transactional && (killed || (!succeeded && !source.ended)) {
-                // The pool closes it, and stops what it still does.
+                // The pool closes the connection and stops its running statement.
                 if source.ended {
                     source.connection.poison();
                 }
@@ -490,7 +490,7 @@ impl Executor {
                     Ok(failed) => source.failed = failed,
                     Err(()) => {
                         source.connection.poison();
-                        let failure = BackendFailure::Lost("its answer was given up".into());
+                        let failure = BackendFailure::Lost("its response was abandoned".into());
                         if self.transaction.is_branch(source.shard) {
                             outcome = Err(self.lost(source.shard, Access::READ, failure).await);
                         }
@@ -507,7 +507,7 @@ impl Executor {
     }
 }
 
-/// The execution of the one text that servers prepare for all values, where there is one.
+/// Returns an execution of the plan's parameterized statement, if it has a usable one.
 fn with_parameters<'a>(plan: &'a Scatter, statement: &Statement<'a>) -> Option<Outgoing<'a>> {
     let (prepared, Parameters { types, values, long }) =
         (plan.prepared.as_ref()?, statement.parameters);
@@ -517,7 +517,7 @@ fn with_parameters<'a>(plan: &'a Scatter, statement: &Statement<'a>) -> Option<O
     fits.then_some(Outgoing::Execute { sql: &prepared.sql, parameters })
 }
 
-/// Reads an answer to its end; whether it was an error.
+/// Reads a response to its end and returns whether it was an error.
 pub(super) async fn drain(
     connection: &mut PooledConnection,
     head_read: bool,
@@ -552,7 +552,7 @@ pub(super) async fn drain(
 fn too_late(failure: Failure) -> Failure {
     match failure {
         Failure::Sql(error) if error.is_unmerged() => SqlError::internal(format!(
-            "{}. Hint: servers order long texts by their beginnings: ORDER BY LEFT(text, 200)",
+            "{}. Hint: servers sort long strings by a prefix only; use ORDER BY LEFT(column, 200)",
             error.message_text()
         ))
         .into(),
@@ -568,7 +568,8 @@ fn is_too_large(error: &MergeError) -> bool {
 fn merge_error(error: MergeError) -> Failure {
     if is_too_large(&error) {
         let text = format!(
-            "{error}. Hint: narrow the statement by WHERE or LIMIT, or raise limits.merge_bytes_max"
+            "{error}. Hint: narrow the statement with WHERE or LIMIT, or raise \
+             limits.merge_bytes_max"
         );
         return SqlError::result_too_large(text).into();
     }

@@ -1,4 +1,4 @@
-//! Variables of Shardline's own, and names of databases that belong to the servers. No I/O.
+//! The `shardline_*` session variables, and the names of system databases. No I/O.
 
 use crate::{
     cluster::self_checks::Share,
@@ -11,42 +11,42 @@ use std::time::Duration;
 
 pub(crate) use crate::config::ReadConsistency;
 
-/// The share of reads over several shards that are answered twice.
+/// The variable for the fraction of cross-shard reads that are self-checked.
 pub(crate) const SELF_CHECK: &str = "shardline_self_check_ratio";
 
-/// How old the rows of a replica may be where nothing is said.
+/// Default maximum replica lag.
 const READ_LAG_USUAL: Duration = Duration::from_secs(1);
-/// The longest that may be said: a day.
+/// Maximum value of `shardline_read_lag_ms`: 1 day.
 const READ_LAG_MS_MAX: u64 = 86_400_000;
 
 /// Databases that exist on every server and are not in the catalog.
 const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 
-/// What a session has set of the `shardline_*` variables.
+/// A session's values of the `shardline_*` variables.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Settings {
     /// `shardline_allow_explicit_ids`.
     pub(crate) allow_explicit_ids: bool,
     /// `shardline_read_consistency`.
     pub(crate) read_consistency: ReadConsistency,
-    /// What it was before a transaction with a consistent snapshot raised it.
+    /// The level to restore after a WITH CONSISTENT SNAPSHOT transaction raised it.
     lowered: Option<ReadConsistency>,
-    /// What it is by default.
+    /// The configured default of `read_consistency`.
     usual_consistency: ReadConsistency,
     /// `shardline_read_from`.
     pub(crate) read_from: ReadFrom,
-    /// What it is by default.
+    /// The configured default of `read_from`.
     usual_source: ReadFrom,
-    /// `shardline_read_lag_ms`: how old the rows of a replica may be.
+    /// `shardline_read_lag_ms`: the maximum replica lag.
     pub(crate) read_lag: Duration,
-    /// `wait_timeout`, which the proxy keeps itself.
+    /// `wait_timeout`, which the proxy enforces itself.
     pub(crate) wait_timeout: Option<Duration>,
-    /// `shardline_self_check_ratio`; None where the proxy's holds.
+    /// `shardline_self_check_ratio`; `None` uses the proxy's global value.
     pub(crate) self_check: Option<Share>,
 }
 
 impl Settings {
-    /// For a transaction that asks for a consistent snapshot: of one moment on all shards.
+    /// Raises a level below `atomic` to `strict`, for a consistent snapshot of all shards.
     pub(crate) fn raise(&mut self) {
         match self.read_consistency {
             ReadConsistency::Local | ReadConsistency::Committed => {
@@ -57,14 +57,14 @@ impl Settings {
         }
     }
 
-    /// After that transaction.
+    /// Restores the level that [`Self::raise`] replaced.
     pub(crate) fn lower(&mut self) {
         if let Some(usual) = self.lowered.take() {
             self.read_consistency = usual;
         }
     }
 
-    /// Those of a new session.
+    /// Returns the settings of a new session.
     pub(crate) fn new(config: &ProxyConfig) -> Self {
         let usual = config.read_consistency;
         Settings {
@@ -77,10 +77,10 @@ impl Settings {
         }
     }
 
-    /// Sets one of Shardline's own variables.
+    /// Sets a `shardline_*` variable.
     ///
     /// # Errors
-    /// There is no such variable, or the value does not fit.
+    /// The variable is unknown, or the value is invalid.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
         match name {
             "shardline_allow_explicit_ids" => {
@@ -128,7 +128,7 @@ impl Settings {
         }
     }
 
-    /// Shardline's own variables and their values.
+    /// Returns the `shardline_*` variables and their values.
     pub(crate) fn variables(&self, usual_check: Share) -> [(&'static str, String); 5] {
         let explicit_ids = if self.allow_explicit_ids { "ON" } else { "OFF" };
         [
@@ -140,13 +140,13 @@ impl Settings {
         ]
     }
 
-    /// After how long without a command the session ends.
+    /// Returns how long the session may be idle before it is closed.
     pub(crate) fn idle_timeout(&self, limits: &Limits) -> Duration {
         self.wait_timeout.unwrap_or(limits.idle_timeout)
     }
 }
 
-/// ON, OFF, 1, 0, TRUE, FALSE and their quoted forms; DEFAULT is `default`.
+/// Parses ON, OFF, 1, 0, TRUE or FALSE, quoted or not. DEFAULT is false.
 pub(crate) fn boolean(value: &str) -> Option<bool> {
     let value = value.trim().trim_matches(['\'', '"']).to_ascii_lowercase();
     match value.as_str() {
@@ -156,7 +156,7 @@ pub(crate) fn boolean(value: &str) -> Option<bool> {
     }
 }
 
-/// Whether the servers have this database by themselves.
+/// Whether this is one of the servers' system databases.
 pub(crate) fn is_system_database(name: &str) -> bool {
     SYSTEM_DATABASES.iter().any(|system| system.eq_ignore_ascii_case(name))
 }

@@ -1,4 +1,4 @@
-//! `Single` plans: one shard answers, its packets are forwarded undecoded.
+//! Executes `Single` plans: one shard responds, and its packets are forwarded undecoded.
 
 use super::{
     Position,
@@ -26,32 +26,30 @@ use shardline_wire::{
 };
 use std::sync::Arc;
 
-/// What is asked of one shard.
+/// A statement to run on one shard.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SingleRun<'a> {
-    /// The shard.
     pub(crate) shard: ShardId,
-    /// The statement.
     pub(crate) outgoing: Outgoing<'a>,
-    /// What it does.
+    /// The statement's properties, such as whether it writes or locks.
     pub(crate) traits: Traits,
-    /// Its insert id.
+    /// How the insert id is determined.
     pub(crate) insert_id: InsertId,
-    /// Where its result stands among those of the command.
+    /// The position of its result among the command's results.
     pub(crate) position: Position,
-    /// Whether its last packet waits for a commit.
+    /// Whether the last packet is held back until a commit.
     pub(crate) held: bool,
-    /// What its columns are in the client's eyes, where its own answer says another thing.
+    /// Overrides for the column metadata that the server returns.
     pub(crate) shown: &'a ShownAs,
 }
 
 impl SingleRun<'_> {
-    /// Whether it reads or writes.
+    /// Returns whether the statement reads or writes.
     pub(crate) fn access(&self) -> Access {
         Access::of(self.traits)
     }
 
-    /// How its response is forwarded.
+    /// Returns the settings for forwarding the response.
     pub(crate) fn relay(&self, connection: &BackendConnection) -> Relay {
         Relay {
             request: Request::Query,
@@ -60,7 +58,7 @@ impl SingleRun<'_> {
         }
     }
 
-    /// Whether the last packet is changed before it is sent.
+    /// Whether the last packet must be held so that it can be modified.
     fn end_packet(&self) -> EndPacket {
         match self.insert_id {
             _ if self.held => EndPacket::Hold,
@@ -74,15 +72,15 @@ impl SingleRun<'_> {
     }
 }
 
-/// A response that was followed to its end.
+/// A response that was read to its end.
 pub(crate) struct Forwarded {
-    /// How it ended.
+    /// How the response ended.
     pub(crate) end: End,
-    /// The end packet, when it was not sent yet.
+    /// The last packet, if it has not been sent yet.
     pub(crate) held: Option<Bytes>,
-    /// The error, when it was all of the response.
+    /// The error, if it was the whole response.
     pub(crate) error: Option<ErrPacket>,
-    /// Its warnings, when they were read already.
+    /// The warnings, if they have already been read.
     pub(crate) warnings: Option<TextResult>,
 }
 
@@ -90,11 +88,11 @@ pub(crate) struct Forwarded {
 pub(crate) enum Attempt {
     /// The response was forwarded, or its end packet is still to be sent.
     Answered(Forwarded),
-    /// The backend refused what came before the statement.
+    /// The backend rejected a command sent before the statement.
     Told(crate::error::SqlError),
-    /// The backend is lost.
+    /// The backend connection was lost.
     Lost(String, Sent),
-    /// The client is gone.
+    /// The client disconnected.
     Client(ClientLost),
 }
 
@@ -102,13 +100,13 @@ impl Executor {
     /// Runs a statement on one shard and forwards the response.
     pub(crate) async fn run_single(&mut self, run: SingleRun<'_>) -> Result<(), Failure> {
         let access = run.access();
-        // A read that broke before its answer began is sent once more, on a connection
-        // that is certainly new enough; in a transaction there is no other connection.
+        // A read that loses its connection before the response starts is retried once on a fresh
+        // connection. In a transaction there is no other connection to use.
         let attempts = if !access.writes { 2 } else { 1 };
         self.run_attempts(&run, attempts).await
     }
 
-    /// Runs a statement that may run, so often at most.
+    /// Runs an admitted statement, trying at most `attempts` times.
     pub(crate) async fn run_attempts(
         &mut self,
         run: &SingleRun<'_>,
@@ -126,7 +124,7 @@ impl Executor {
         }
     }
 
-    /// What an attempt has led to; None when there is to be another.
+    /// Handles the result of an attempt. Returns `None` if the statement should be retried.
     pub(crate) async fn attempted(
         &mut self,
         mut connection: PooledConnection,
@@ -166,7 +164,7 @@ impl Executor {
         self.forward_answer(connection, run).await
     }
 
-    /// Forwards the answer to a statement that was sent.
+    /// Forwards the response to a statement that was sent.
     pub(crate) async fn forward_answer(
         &mut self,
         connection: &mut PooledConnection,
@@ -180,7 +178,7 @@ impl Executor {
         concluded(connection, forwarded)
     }
 
-    /// Forwards a response, which may have been begun, to its end.
+    /// Forwards the rest of a response, which may already have started.
     pub(crate) async fn follow(
         &mut self,
         connection: &mut PooledConnection,
@@ -191,7 +189,7 @@ impl Executor {
         concluded(connection, forwarded)
     }
 
-    /// The number of a statement that is executed, prepared now if need be.
+    /// Returns the backend's statement id, preparing the statement if needed; 0 for a text query.
     pub(crate) async fn number_on(
         &self,
         connection: &mut BackendConnection,
@@ -208,8 +206,8 @@ impl Executor {
         Ok(prepared.await?.id)
     }
 
-    /// Follows a response up to its last packet, which is kept; the answers to what was sent
-    /// behind the statement are next.
+    /// Forwards a response except its last packet, which is held. The responses to commands
+    /// pipelined after the statement come next.
     pub(super) async fn forward_held(
         &mut self,
         connection: &mut PooledConnection,
@@ -236,7 +234,7 @@ impl Executor {
         }
     }
 
-    /// Sends a statement with all that comes before it, and reads the answers to that.
+    /// Sends a statement with its preamble, and reads the responses to the preamble.
     pub(crate) async fn send_statement(
         &mut self,
         connection: &mut BackendConnection,
@@ -247,7 +245,7 @@ impl Executor {
         self.read_entry(connection, entry).await
     }
 
-    /// The same, but that the answers are left to [`Session::read_entry`].
+    /// Sends a statement with its preamble, leaving the responses to [`Session::read_entry`].
     pub(super) async fn send_entered(
         &mut self,
         connection: &mut BackendConnection,
@@ -288,7 +286,7 @@ impl Executor {
         Ok(Forwarded { end, held: Some(held), error, warnings: None })
     }
 
-    /// The same for one of several results, whose packets get numbers of their own.
+    /// Forwards one of several results, renumbering its packets.
     async fn forward_numbered(
         &mut self,
         connection: &mut PooledConnection,
@@ -308,7 +306,7 @@ impl Executor {
         Ok(Forwarded { end, held: Some(payload), error, warnings: None })
     }
 
-    /// Waits for a kill that is on its way: it must not meet the connection's next statement.
+    /// Waits for a kill in flight, so that it cannot hit the connection's next statement.
     async fn killed(
         &self,
         connection: &mut PooledConnection,
@@ -322,8 +320,8 @@ impl Executor {
         }
     }
 
-    /// The response has come to its end: sends a held packet, keeps what the session must
-    /// know, and gives the connection back.
+    /// Completes a statement: sends any held packet, updates the session and releases the
+    /// connection.
     pub(crate) async fn answered(
         &mut self,
         mut connection: PooledConnection,
@@ -341,7 +339,7 @@ impl Executor {
             Box::pin(self.read_back_variables(&mut connection, run.outgoing.sql())).await?;
         }
         match self.leave(connection, run.access(), failed).await {
-            // The client has its answer, and would not understand another one.
+            // The client already has its response and cannot be sent a second one.
             Err(Failure::Sql(_)) if !deadlocked => return Err(ClientLost::StateLost.into()),
             left => left?,
         }
@@ -352,9 +350,8 @@ impl Executor {
         }
     }
 
-    /// Sends a held packet and keeps what the session must know of a response that has ended.
-    /// True when it was ended because of a deadlock: what the client is told comes after the
-    /// rollback.
+    /// Sends any held packet and records the result in the session. Returns true if the statement
+    /// was killed as a deadlock victim; the client then gets its error after the rollback.
     pub(crate) async fn tell(
         &mut self,
         connection: &mut PooledConnection,
@@ -389,7 +386,9 @@ impl Executor {
     ) -> Result<(), Failure> {
         let capabilities = connection.capabilities();
         let unreadable = |error: shardline_wire::DecodeError| {
-            crate::error::SqlError::internal(format!("a shard's answer cannot be read: {error}"))
+            crate::error::SqlError::internal(format!(
+                "cannot decode the response from a shard: {error}"
+            ))
         };
         if end.kind == EndKind::Err {
             self.client.connection.queue_packet(payload);
@@ -412,7 +411,7 @@ impl Executor {
                 ok.status = ok.status | Status::MORE_RESULTS;
             }
             if run.held {
-                // Its transaction is over by now.
+                // The statement's transaction has ended.
                 ok.status = ok.status.difference(Status::IN_TRANS);
             }
             let capabilities = self.client.capabilities;
@@ -425,7 +424,7 @@ impl Executor {
         Ok(())
     }
 
-    /// What FOUND_ROWS(), ROW_COUNT() and LAST_INSERT_ID() say after the statement.
+    /// Records the values of FOUND_ROWS(), ROW_COUNT() and LAST_INSERT_ID() after a statement.
     pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &End) {
         match end.kind {
             EndKind::Err => self.values.row_count = -1,
@@ -469,29 +468,28 @@ impl Executor {
         }
     }
 
-    /// Asks how many rows there were, where an OFFSET has passed over all of them. The client has its answer already.
+    /// Fetches FOUND_ROWS() if OFFSET skipped every row. The client already has its response.
     pub(crate) async fn count_passed(
         &mut self,
         connection: &mut BackendConnection,
         traits: Traits,
         end: &End,
     ) {
-        // With SQL_CALC_FOUND_ROWS it is asked anyway, and can be asked once.
+        // With SQL_CALC_FOUND_ROWS it is fetched anyway, and it can be read only once.
         if is_beyond_rows(traits.offset, end)
             && !traits.assigns_variables
             && let Err(error) = Box::pin(self.read_found_rows(connection)).await
         {
-            tracing::debug!(%error, "cannot ask how many rows a query has found");
+            tracing::debug!(%error, "cannot fetch FOUND_ROWS() for a query");
         }
     }
 
-    /// Keeps a statement's warnings, which are on its connection. The client has its
-    /// answer already.
+    /// Fetches a statement's warnings from its connection, after the response was sent.
     pub(crate) async fn fetch_warnings(&mut self, connection: &mut BackendConnection, count: u16) {
         let limits = shardline_backend::TextLimits::default();
         match connection.query_rows(WARNINGS_SQL, limits).await {
             Ok(result) => {
-                // A server counts more than it keeps.
+                // A server may count more warnings than it stores.
                 let kept = u16::try_from(result.rows.len()).unwrap_or(u16::MAX);
                 self.diagnostics.extend(result);
                 self.diagnostics.count_only(count.saturating_sub(kept));
@@ -504,12 +502,12 @@ impl Executor {
     }
 }
 
-/// Whether a query has shown no row, and may have found some before its OFFSET.
+/// Whether a query returned no rows but may have skipped some with OFFSET.
 pub(crate) fn is_beyond_rows(offset: u32, end: &End) -> bool {
     offset > 0 && end.rows == 0 && end.kind == EndKind::RowsEnd
 }
 
-/// What follows when a response broke off: an error, if the client can still be told.
+/// Returns the failure for an interrupted response: `failure`, unless a partial packet was sent.
 pub(crate) fn broken_off(sent: Sent, failure: Failure) -> Failure {
     match sent {
         Sent::Nothing | Sent::Packets => failure,
@@ -517,7 +515,7 @@ pub(crate) fn broken_off(sent: Sent, failure: Failure) -> Failure {
     }
 }
 
-/// The connection is between commands again, or lost.
+/// Converts a relay result to an [`Attempt`], marking the connection idle on success.
 fn concluded(
     connection: &mut BackendConnection,
     forwarded: Result<Forwarded, RelayFailure>,
@@ -532,7 +530,7 @@ fn concluded(
     }
 }
 
-/// Asks a shard to stop a statement, on a connection of its own.
+/// Sends KILL QUERY to a shard on a separate connection.
 pub(crate) fn spawn_kill(
     pools: Arc<PoolSet>,
     shard: ShardId,

@@ -1,6 +1,6 @@
-//! Snapshots of several shards that show no transaction over several shards in part
-//! (`shardline_read_consistency = atomic`, and `strict`). [`shardline_txn::snapshots`] judges them; what is torn is
-//! opened anew.
+//! Opens snapshots on several shards in which no distributed transaction is partially visible
+//! (`shardline_read_consistency = atomic` or `strict`). [`shardline_txn::snapshots`] validates
+//! them; torn snapshots are reopened.
 
 use super::{
     committed::{roll_back, shown_rows},
@@ -32,24 +32,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long it is waited for that aborted transactions are undone which are not known to be stuck.
+/// How long to wait for the compensation of aborted transactions not known to be stuck.
 const UNDONE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// When the shards are asked what they show.
+/// When the shards' transaction state is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Moment {
-    /// Now, before any snapshot is opened.
+    /// Before any snapshot is opened.
     Before,
-    /// In a snapshot that is opened for it.
+    /// Inside a newly opened snapshot.
     InSnapshot,
 }
 
 impl Executor {
-    /// Makes the shards branches of the open transaction, which has none yet, by snapshots that
-    /// show every transaction over several shards on all of them or on none.
+    /// Adds the shards as the first branches of the open transaction, with snapshots in which each
+    /// distributed transaction is visible on all of its shards or on none.
     pub(crate) async fn open_snapshots(&mut self, shards: &[ShardId]) -> Result<(), Failure> {
         if !self.transaction.branches().is_empty() {
-            let text = "snapshots are to be opened in a transaction that has read already";
+            let text = "cannot open consistent snapshots in a transaction that has already read";
             return Err(SqlError::internal(text).into());
         }
         self.transaction.open_snapshots();
@@ -107,8 +107,8 @@ impl Executor {
                 self.transaction.note_undone(shows(&now, &undone));
                 return Ok(());
             }
-            // What is not undone by now may never be: the keys of a stuck branch stay locked, and
-            // statements that do not meet them need not wait.
+            // A transaction not compensated by now may be stuck. Its keys stay locked, so
+            // statements that do not conflict with them need not wait.
             if begun.elapsed() > UNDONE_PATIENCE {
                 let doubted: Vec<_> = judgement.ask.iter().chain(&judgement.doubted).collect();
                 let aborted = distributed.aborted(&doubted);
@@ -117,13 +117,13 @@ impl Executor {
             if !self.watched(patience.pause()).await? {
                 return Err(SqlError::snapshots_torn(attempts).into());
             }
-            // What these snapshots show was shown before the next are opened.
+            // These snapshots are the "before" picture for the next attempt.
             settled.extend(committed);
             before = now;
         }
     }
 
-    /// What all shards show, asked at the same time.
+    /// Reads the distributed transaction state of all shards concurrently.
     async fn look_around(
         &mut self,
         connections: &mut [PooledConnection],
@@ -144,7 +144,7 @@ impl Executor {
         }
         let mut picture = Picture::new();
         for (connection, entry) in connections.iter_mut().zip(entries) {
-            // What was sent is read to its end, whatever another shard said.
+            // Read every pending response, even if another shard failed.
             match self.read_show(connection, entry, &look).await {
                 Ok(shown) => {
                     picture.insert(connection.shard(), shown);
@@ -194,9 +194,9 @@ impl Executor {
         let rows = shown_rows(answer)?;
         let told = |text: &str| BackendFailure::Told(SqlError::internal(text));
         if rows.len() >= SHOWN_MAX {
-            return Err(told("a shard has too many undecided transactions to look through"));
+            return Err(told("a shard has too many in-doubt transactions to check"));
         }
-        shown(&rows).ok_or_else(|| told("a shard's transactions cannot be read"))
+        shown(&rows).ok_or_else(|| told("cannot decode a shard's list of transactions"))
     }
 }
 
@@ -204,7 +204,7 @@ fn shows(picture: &Picture, xids: &BTreeSet<Xid>) -> bool {
     picture.values().any(|shown| shown.prepared.keys().any(|xid| xids.contains(xid)))
 }
 
-/// The rows of [`sql::show`].
+/// Decodes the rows of [`sql::show`].
 fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<Shown> {
     let mut shown = Shown::default();
     for row in rows {
@@ -231,14 +231,14 @@ fn shown(rows: &[Vec<Option<Bytes>>]) -> Option<Shown> {
 }
 
 impl Executor {
-    /// Whether a transaction that was just begun keeps its first snapshot, as the servers do under REPEATABLE READ.
+    /// Whether the new transaction keeps its first snapshot, as under REPEATABLE READ.
     pub(crate) fn keeps_one_snapshot(&self) -> bool {
         let chosen = self.transaction.isolation().map(str::to_owned);
         let chosen = chosen.or_else(|| self.state.isolation());
         chosen.is_none_or(|chosen| chosen.to_ascii_uppercase().contains("REPEATABLE READ"))
     }
 
-    /// Whether its snapshots are opened behind a barrier.
+    /// Whether the session's snapshots are opened under a commit barrier.
     pub(crate) fn reads_strictly(&self) -> bool {
         self.settings.read_consistency == ReadConsistency::Strict
     }

@@ -1,4 +1,4 @@
-//! A statement with its values, and what of it one shard is sent.
+//! A statement with its parameters, and the command sent for it to a single shard.
 
 use super::{
     Position,
@@ -10,14 +10,14 @@ use super::{
 use shardline_model::{id::ShardId, key::Literal};
 use shardline_router::plan::{ShardSql, Single};
 
-/// A statement with its values.
+/// A statement with its parameters.
 #[derive(Clone, Copy)]
 pub(crate) struct Statement<'a> {
     pub(crate) sql: &'a [u8],
     pub(crate) protocol: Protocol,
     /// The parameters of an execution.
     pub(crate) parameters: Parameters<'a>,
-    /// The same as literals.
+    /// The parameters as literals; `None` in the text protocol.
     pub(crate) literals: Option<&'a [Literal<'a>]>,
     pub(crate) position: Position,
 }
@@ -33,13 +33,13 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// The same by a text that has its values in it.
+    /// Returns this statement with `sql`, which has the parameters inlined, as its text.
     pub(crate) fn written_as<'b>(&self, sql: &'b [u8]) -> Statement<'b> {
         Statement { protocol: self.protocol, ..Statement::text(sql, self.position) }
     }
 }
 
-/// A plan on one shard as it is run there.
+/// Builds the execution request for a single-shard plan.
 pub(crate) fn single_run<'a>(
     single: &'a Single,
     shard: ShardId,
@@ -56,7 +56,7 @@ pub(crate) fn single_run<'a>(
     }
 }
 
-/// What is sent for a plan on one shard.
+/// Builds the command to send for a single-shard plan.
 pub(crate) fn outgoing<'a>(single: &'a Single, statement: &Statement<'a>) -> Outgoing<'a> {
     let parameters = statement.parameters;
     let returns_rows = single.traits.returns_rows;

@@ -1,5 +1,5 @@
-//! Snapshots behind a commit barrier (`shardline_read_consistency = strict`): of all shards, at a
-//! moment at which no proxy admits a commit.
+//! Opens snapshots of all shards behind a commit barrier, while no proxy admits commits
+//! (`shardline_read_consistency = strict`).
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -12,13 +12,13 @@ use shardline_txn_driver::{
 };
 use std::time::Instant;
 
-/// Barriers that one read opens its snapshots behind, before it gives up.
+/// Maximum number of barriers that one read tries before it fails.
 const TURNS_MAX: u32 = 8;
 
 impl Executor {
-    /// Opens a snapshot on each connection, behind one barrier. That no transaction is seen in
-    /// part is checked as at the level `atomic`: of those over several shards that were under way when
-    /// the barrier came some are decided behind it.
+    /// Opens a snapshot on each connection behind one barrier. The `atomic` check still applies,
+    /// because distributed transactions that were in flight when the barrier was raised may be
+    /// decided while it is up.
     pub(super) async fn open_behind_barrier(
         &mut self,
         connections: &mut [PooledConnection],
@@ -28,7 +28,7 @@ impl Executor {
         let mut torn = None;
         for _ in 0..TURNS_MAX {
             if torn.is_some() {
-                // What cannot be seen whole for long must not hold up commits again and again.
+                // A transaction that stays partially visible must not block commits repeatedly.
                 self.open_until_whole(connections, Patience::until(until)).await?;
             }
             let turn = self.watched(distributed.barrier_turn()).await?;
@@ -47,16 +47,20 @@ impl Executor {
             }
         }
         Err(torn
-            .unwrap_or_else(|| SqlError::no_barrier("it was taken away again and again"))
+            .unwrap_or_else(|| {
+                SqlError::no_barrier(
+                    "the barrier was repeatedly released before the snapshots were open",
+                )
+            })
             .into())
     }
 }
 
 fn text(why: NoBarrier) -> String {
     match why {
-        NoBarrier::Full => "too many reads wait for one already".to_owned(),
+        NoBarrier::Full => "too many reads are already waiting for one".to_owned(),
         NoBarrier::Hindered(hindrance) if hindrance.is_empty() => {
-            "other reads come first".to_owned()
+            "other reads are ahead in the queue".to_owned()
         }
         NoBarrier::Hindered(hindrance) => hindrance,
     }

@@ -1,4 +1,4 @@
-//! Session state tracking for what the proxy sets itself. What a server sets, that server reports.
+//! Session state tracking for state that the proxy sets itself. Servers report their own changes.
 
 use super::{
     Executor, Position,
@@ -49,14 +49,14 @@ impl Executor {
 }
 
 impl Executor {
-    /// Adds a note that a server would give, unless the session wants none.
+    /// Adds a note as a server would, unless `sql_notes` is off.
     pub(crate) fn tell_note(&mut self, number: u16, text: impl Into<Vec<u8>>) {
         if self.state.variable("sql_notes").and_then(|one| boolean(one.as_str())) != Some(false) {
             self.diagnostics.push(Level::Note, number, text);
         }
     }
 
-    /// Answers with a result that the proxy made.
+    /// Queues a result set built by the proxy.
     pub(crate) fn answer_table(
         &mut self,
         table: &Table,

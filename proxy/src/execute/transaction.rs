@@ -1,10 +1,9 @@
-//! The transaction of a session, as a pure state machine: what a statement may do, what
-//! must be sent before it on a shard that joins, and what follows from a shard's answer.
-//! No I/O: `session/branches.rs` drives it.
+//! A session's transaction, as a pure state machine: what a statement may do, what must precede it
+//! on a shard that joins, and what follows from a shard's response. No I/O; the session drives it.
 //!
-//! BEGIN is lazy. A shard becomes a *branch* when the first statement reaches it; the
-//! BEGIN and the savepoints set so far travel in front of that statement. A transaction that
-//! has written on several shards is committed by `session/commit.rs`.
+//! BEGIN is lazy. A shard becomes a *branch* when the first statement reaches it; BEGIN and the
+//! savepoints set so far are pipelined ahead of that statement. A transaction that has written to
+//! several shards is committed by the distributed commit protocol.
 
 mod admit;
 pub(crate) mod branches;
@@ -22,7 +21,7 @@ use shardline_model::id::ShardId;
 use shardline_router::plan::Traits;
 use smallvec::SmallVec;
 
-/// How many savepoints one transaction keeps.
+/// Maximum number of savepoints in one transaction.
 pub(crate) const SAVEPOINTS_MAX: usize = 1_024;
 
 /// The transaction state of one session.
@@ -47,15 +46,15 @@ struct Open {
     consistent_snapshot: bool,
     characteristics: Characteristics,
     savepoints: Vec<Savepoint>,
-    /// The transaction of one statement alone: the client does not know of it.
+    /// An implicit single-statement transaction, invisible to the client.
     of_statement: bool,
-    /// Its snapshots are open, on all shards that it may read.
+    /// Whether snapshots are open on all shards that the transaction may read.
     has_snapshots: bool,
     shows_undone: bool,
     branches: SmallVec<[ShardId; 4]>,
-    /// Those that were written, in the order of their first write.
+    /// The written shards, in order of first write.
     writers: SmallVec<[ShardId; 4]>,
-    /// Those where a snapshot may be open.
+    /// The shards where a snapshot may be open.
     read: SmallVec<[ShardId; 4]>,
 }
 
@@ -69,25 +68,25 @@ struct Savepoint {
 /// What a statement does to the shards it runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Access {
-    /// It changes rows.
+    /// The statement changes rows.
     pub writes: bool,
-    /// What later statements of its transaction read there may be as it was now.
+    /// The statement may open the snapshot that later reads in its transaction use.
     pub opens_snapshot: bool,
 }
 
 impl Access {
-    /// It changes no rows.
+    /// A statement that changes no rows.
     pub(crate) const READ: Access = Access { writes: false, opens_snapshot: true };
-    /// It changes rows, and may have read others.
+    /// A statement that changes rows, and may read others.
     pub(crate) const WRITE: Access = Access { writes: true, opens_snapshot: true };
 
-    /// What a statement does.
+    /// Derives the access from a statement's traits.
     pub(crate) fn of(traits: Traits) -> Self {
         Access { writes: traits.writes, opens_snapshot: !traits.opens_no_snapshot }
     }
 }
 
-/// What a shard answered at the end of a statement.
+/// A shard's status at the end of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
     /// The server's IN_TRANS flag afterwards.
@@ -96,10 +95,10 @@ pub(crate) struct Answer {
     pub failed: bool,
 }
 
-/// What becomes of the connection, and of the other branches.
+/// What to do with the connection and the other branches after a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// The connection holds nothing of a transaction.
+    /// The connection is not part of a transaction.
     Release,
     /// The connection is a branch of the open transaction.
     Hold,
@@ -108,31 +107,31 @@ pub(crate) enum Next {
     Ended(Finish),
 }
 
-/// How a transaction ends, as the driver does it.
+/// The instructions for ending a transaction on its branches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finish {
     /// COMMIT or ROLLBACK.
     pub verb: Verb,
     /// Branches that were only read.
     pub readers: SmallVec<[ShardId; 4]>,
-    /// Branches that were written, in the order of their first write. With one of them, its
-    /// answer is the client's.
+    /// The written branches, in order of first write. If there is only one, the client gets its
+    /// response.
     pub writers: SmallVec<[ShardId; 4]>,
-    /// Those of both where what is read may not be what is committed by now.
+    /// The branches, read or written, whose snapshot may be older than the latest commit.
     pub stale: SmallVec<[ShardId; 4]>,
 }
 
-/// The two ends of a transaction.
+/// The two ways to end a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     /// Keep the changes.
     Commit,
-    /// Undo them.
+    /// Undo the changes.
     Rollback,
 }
 
 impl Verb {
-    /// The statement.
+    /// Returns the SQL statement.
     pub(crate) fn sql(self) -> &'static [u8] {
         match self {
             Verb::Commit => b"COMMIT",
@@ -153,7 +152,7 @@ impl Transaction {
         self.autocommit
     }
 
-    /// Whether the client is told that a transaction is open.
+    /// Whether a transaction is open from the client's point of view.
     pub(crate) fn is_open(&self) -> bool {
         self.open
             .as_ref()
@@ -167,8 +166,7 @@ impl Transaction {
             .is_some_and(|open| open.characteristics.access.as_deref() == Some("READ ONLY"))
     }
 
-    /// Whether BEGIN opened the transaction, so that a shard's BEGIN precedes whatever it
-    /// is sent.
+    /// Whether BEGIN opened the transaction, so that each shard is sent BEGIN first.
     pub(crate) fn is_explicit(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.explicit)
     }
@@ -188,20 +186,19 @@ impl Transaction {
         self.open.as_ref().is_some_and(|open| open.branches.contains(&shard))
     }
 
-    /// A shard that the transaction has already touched: where a statement that may run
-    /// anywhere goes.
+    /// Returns a shard already in the transaction, preferred for statements that can run anywhere.
     pub(crate) fn preferred(&self) -> Option<ShardId> {
         let open = self.open.as_ref()?;
         open.writers.first().or_else(|| open.branches.first()).copied()
     }
 
-    /// Whether a write on the shard makes the transaction one of several shards.
+    /// Whether a write on this shard would add a second or later written shard.
     pub(crate) fn spreads_to(&self, shard: ShardId) -> bool {
         let writers = self.open.as_ref().map(|open| &open.writers);
         writers.is_some_and(|writers| !writers.is_empty() && !writers.contains(&shard))
     }
 
-    /// Whether it has written on several shards.
+    /// Whether the transaction has written to several shards.
     pub(crate) fn is_spread(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.writers.len() > 1)
     }
@@ -211,13 +208,13 @@ impl Transaction {
         self.open.as_ref().map(|open| open.writers.as_slice()).unwrap_or_default()
     }
 
-    /// Whether the next transaction was asked to be SERIALIZABLE.
+    /// Whether SET TRANSACTION made the next transaction SERIALIZABLE.
     pub(crate) fn next_is_serializable(&self) -> bool {
         self.next.isolation.as_deref().is_some_and(|level| level.ends_with("SERIALIZABLE"))
     }
 
-    /// Whether every read of the open transaction locks what it reads; `usually`: what the
-    /// session has set for all.
+    /// Whether every read in the transaction takes locks. `usually` says whether the session's
+    /// isolation level is SERIALIZABLE.
     pub(crate) fn reads_lock(&self, usually: bool) -> bool {
         self.open.as_ref().map_or(usually && !self.autocommit, |open| {
             let level = open.characteristics.isolation.as_deref();
@@ -225,7 +222,7 @@ impl Transaction {
         })
     }
 
-    /// A transaction for one statement that writes on several shards.
+    /// Begins an implicit transaction for one statement that writes to several shards.
     pub(crate) fn begin_statement(&mut self) {
         let characteristics = std::mem::take(&mut self.next);
         let open = Open { explicit: true, of_statement: true, characteristics, ..Open::default() };
@@ -240,7 +237,7 @@ impl Transaction {
         }
     }
 
-    /// What is sent on the shard's connection before the next statement there.
+    /// Returns the statements to send on the shard's connection before the next statement.
     pub(crate) fn preamble(&self, shard: ShardId) -> SmallVec<[Vec<u8>; 2]> {
         let mut statements = SmallVec::new();
         let Some(open) = &self.open else {
@@ -260,7 +257,7 @@ impl Transaction {
         statements
     }
 
-    /// A statement ran on a shard; a write makes it one that is written.
+    /// Records a shard's response to a statement. A successful write marks the shard as written.
     pub(crate) fn answered(&mut self, shard: ShardId, access: Access, answer: Answer) -> Next {
         if self.open.is_none() {
             let characteristics = std::mem::take(&mut self.next);
@@ -277,7 +274,7 @@ impl Transaction {
             if access.opens_snapshot && !open.read.contains(&shard) {
                 open.read.push(shard);
             }
-            // What ends with an error has changed nothing.
+            // A failed statement has changed nothing.
             if access.writes && !answer.failed && !open.writers.contains(&shard) {
                 open.writers.push(shard);
             }
@@ -292,8 +289,8 @@ impl Transaction {
         Next::Ended(self.finish(verb, Chain::No))
     }
 
-    /// A shard's connection is gone. True when it held a part of the transaction; the
-    /// transaction is then over, and the other branches must be rolled back.
+    /// Handles a lost connection. If the shard was a branch, the transaction ends, and the result
+    /// says how to roll back the other branches.
     pub(crate) fn lost(&mut self, shard: ShardId) -> Option<Finish> {
         if !self.is_branch(shard) {
             return None;
@@ -304,7 +301,7 @@ impl Transaction {
         Some(finish)
     }
 
-    /// BEGIN or START TRANSACTION; the finish of the transaction before it comes first.
+    /// BEGIN or START TRANSACTION. The caller must first run the returned implicit commit.
     pub(crate) fn begin(&mut self, read_only: bool, consistent_snapshot: bool) -> Finish {
         let finish = self.finish(Verb::Commit, Chain::No);
         let mut characteristics = std::mem::take(&mut self.next);
@@ -316,8 +313,7 @@ impl Transaction {
         finish
     }
 
-    /// COMMIT or ROLLBACK: how it is done on the branches. The state is already that of
-    /// after it.
+    /// Ends the transaction in this state machine, and returns what to run on the branches.
     pub(crate) fn finish(&mut self, verb: Verb, chain: Chain) -> Finish {
         let open = self.open.take().unwrap_or_default();
         let all = open.consistent_snapshot
@@ -333,7 +329,7 @@ impl Transaction {
         Finish { verb, readers, writers, stale }
     }
 
-    /// `SET autocommit`: turning it on commits what is open.
+    /// `SET autocommit`. Turning it on commits the open transaction.
     pub(crate) fn set_autocommit(&mut self, on: bool) -> Option<Finish> {
         let turned_on = on && !self.autocommit;
         self.autocommit = on;
@@ -359,7 +355,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// `SAVEPOINT name`. True: it is to be sent to every branch.
+    /// `SAVEPOINT name`. Returns whether it must be sent to every branch.
     ///
     /// # Errors
     /// Too many savepoints.
@@ -375,8 +371,8 @@ impl Transaction {
         open.savepoints.retain(|point| !same_name(&point.name, name));
         if open.savepoints.len() >= SAVEPOINTS_MAX {
             return Err(SqlError::not_supported(
-                format!("this transaction has {SAVEPOINTS_MAX} savepoints"),
-                "RELEASE SAVEPOINT what is no longer needed",
+                format!("the transaction has reached the limit of {SAVEPOINTS_MAX} savepoints"),
+                "remove unused ones with RELEASE SAVEPOINT",
             ));
         }
         open.savepoints.push(Savepoint { name: name.to_owned(), writers: open.writers.len() });
@@ -416,9 +412,9 @@ impl Transaction {
 /// Whether a new transaction of the same kind begins at once (`AND CHAIN`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Chain {
-    /// It does.
+    /// AND CHAIN.
     Yes,
-    /// It does not.
+    /// AND NO CHAIN.
     No,
 }
 

@@ -1,16 +1,16 @@
-//! Settings that are about what a client is shown. What the proxy asks for itself must come whole, and as it expects it.
+//! Suspends session variables that would truncate or reformat the results of internal queries.
 
 use super::Executor;
 use shardline_backend::state::SqlLiteral;
 
 const OF_RESULTS: [&str; 2] = ["sql_select_limit", "sql_quote_show_create"];
 
-/// What the session had set of them.
+/// The session's saved values of the suspended variables.
 #[must_use]
 pub(crate) struct Lifted([Option<SqlLiteral>; OF_RESULTS.len()]);
 
 impl Executor {
-    /// They have their defaults until [`Session::restore_limits`].
+    /// Resets the variables to their defaults until [`Session::restore_limits`].
     pub(crate) fn lift_limits(&mut self) -> Lifted {
         Lifted(OF_RESULTS.map(|name| {
             let value = self.state.variable(name).cloned()?;
@@ -21,7 +21,7 @@ impl Executor {
 
     pub(crate) fn restore_limits(&mut self, lifted: Lifted) {
         for (name, value) in OF_RESULTS.into_iter().zip(lifted.0) {
-            // It was kept before, so there is room for it.
+            // The value was stored before, so it fits.
             let _ = value.map(|value| self.state.set_variable(name, value));
         }
     }

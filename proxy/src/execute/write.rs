@@ -1,5 +1,5 @@
-//! `Write` plans: one statement's parts on several shards, all or none of them. Outside a
-//! transaction the statement is one of its own.
+//! Executes `Write` plans: a statement's parts run atomically on several shards. Outside a
+//! transaction, the statement runs in an implicit one.
 
 use super::{
     Position,
@@ -23,35 +23,34 @@ use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status, command::Command};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// What a statement inside a transaction is undone to when one of its parts fails.
+/// The savepoint that a statement inside a transaction rolls back to if one of its parts fails.
 const SAVEPOINT: &str = "_shardline_statement";
 
-/// What undoes a part of a write.
+/// How a part of a write is rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Undone {
-    /// The end of the transaction, which is the statement's own.
+    /// By rolling back the statement's implicit transaction.
     Rollback,
-    /// A savepoint that is set before each part.
+    /// To a savepoint set just before the part.
     Savepoint,
-    /// The savepoint that was set on those shards before.
+    /// To the savepoint that an earlier step set on the shard.
     LastSavepoint,
 }
 
 /// The shards that one statement has written so far.
 #[derive(Debug)]
 pub(crate) struct Steps {
-    /// The transaction is the statement's own.
+    /// Whether the statement runs in its own implicit transaction.
     own: bool,
     written: BTreeSet<ShardId>,
 }
 
 impl Steps {
-    /// None yet.
     pub(crate) fn new(own: bool) -> Self {
         Steps { own, written: BTreeSet::new() }
     }
 
-    /// How the next part on a shard is undone.
+    /// Returns how the next part on a shard would be rolled back.
     pub(super) fn undone(&self, shard: ShardId) -> Undone {
         if self.own {
             Undone::Rollback
@@ -62,7 +61,7 @@ impl Steps {
         }
     }
 
-    /// A step has succeeded.
+    /// Records the shards written by a successful step.
     pub(super) fn wrote(&mut self, write: &Write) {
         self.written.extend(write.parts.iter().map(|part| part.shard));
     }
@@ -80,7 +79,7 @@ pub(super) struct Running<'a> {
     pub(super) entry: Entry,
 }
 
-/// A part that was answered, or could not be sent.
+/// A part that got its response or could not be sent.
 pub(super) struct Answered<'a> {
     pub(crate) sql: &'a [u8],
     pub(super) connection: PooledConnection,
@@ -88,8 +87,8 @@ pub(super) struct Answered<'a> {
 }
 
 impl Executor {
-    /// Runs a write on its shards and answers with one OK packet. The catalog is given up
-    /// before the commit, which takes a newer one.
+    /// Runs a write on its shards and responds with one OK packet. `catalog` is released before the
+    /// commit, which takes a newer one.
     pub(crate) async fn run_write(
         &mut self,
         plan: &Write,
@@ -106,7 +105,7 @@ impl Executor {
         self.answer_write(plan, &done, insert_id, position)
     }
 
-    /// The rows first: what a server refuses in them is what one server would say.
+    /// Writes base rows before index entries, so that errors match those of a single server.
     async fn write_with_indexes(
         &mut self,
         plan: &Write,
@@ -135,7 +134,7 @@ impl Executor {
         Ok((done, rest?))
     }
 
-    /// The plan's insert id; of offered ones that of the first new row, if there is one.
+    /// Returns the plan's insert id or, for offered ids, the first one that a new row used.
     async fn taken_id(&mut self, plan: &Write, done: &[OkPacket]) -> Result<InsertId, Failure> {
         let InsertId::Offered { first, count, .. } = plan.insert_id else {
             return Ok(plan.insert_id);
@@ -166,7 +165,7 @@ impl Executor {
         Ok(ids.into_iter().min().map_or(plan.insert_id, InsertId::Generated))
     }
 
-    /// Ends the transaction of a statement that is one of its own.
+    /// Commits or rolls back a statement's implicit transaction.
     pub(crate) async fn end_statement<T>(
         &mut self,
         done: Result<T, Failure>,
@@ -174,14 +173,13 @@ impl Executor {
         let verb = if done.is_ok() { Verb::Commit } else { Verb::Rollback };
         let finish = self.transaction.finish(verb, Chain::No);
         let finished = self.finish(finish).await;
-        // What went wrong first is what the client is told.
+        // The client gets the first error.
         let done = done?;
         finished?;
         Ok(done)
     }
 
-    /// Undoes what a statement of several steps has written before it failed, inside the client's
-    /// transaction.
+    /// Rolls back the completed steps of a failed statement inside the client's transaction.
     pub(crate) async fn undo_steps(&mut self, steps: &Steps) {
         for shard in steps.saved() {
             if !self.transaction.is_branch(shard) {
@@ -192,15 +190,15 @@ impl Executor {
                 Ok(_) => self.hold_or_release(connection),
                 Err(error) => {
                     connection.poison();
-                    // The transaction is rolled back with it.
+                    // Losing the connection rolls back the whole transaction.
                     let _ = self.lost(shard, Access::WRITE, error).await;
                 }
             }
         }
     }
 
-    /// Runs the parts; their answers are in the order of the shards. When one fails, what the
-    /// others did is undone.
+    /// Runs the parts and returns their responses in shard order. If one fails, the others are
+    /// rolled back.
     pub(super) async fn write_parts(
         &mut self,
         plan: &Write,
@@ -210,7 +208,7 @@ impl Executor {
         self.write_portions(plan, &Portions::default(), undone, warns).await
     }
 
-    /// The same where each part reads lines of a file.
+    /// Like [`Session::write_parts`], but each part may also read lines of a LOAD DATA file.
     pub(super) async fn write_portions(
         &mut self,
         plan: &Write,
@@ -219,8 +217,7 @@ impl Executor {
         warns: bool,
     ) -> Result<Vec<OkPacket>, Failure> {
         let mut parts: Vec<_> = plan.parts.iter().collect();
-        // Every statement takes its connections in the same order, so that two of them
-        // cannot wait for each other's.
+        // Every statement acquires its connections in the same order, to avoid deadlocks.
         parts.sort_by_key(|part| part.shard);
         let mut connections = Vec::with_capacity(parts.len());
         for part in &parts {
@@ -262,7 +259,7 @@ impl Executor {
             if let Ok(ok) = &answer
                 && warns
                 && ok.warnings > 0
-                // The copies of a broadcast table all warn of the same.
+                // All copies of a broadcast table give the same warnings.
                 && (!noted || plan.affected == Affected::Sum)
             {
                 noted = true;
@@ -280,7 +277,7 @@ impl Executor {
         self.settle_parts(plan, answered, undone).await
     }
 
-    /// One of several steps of a statement that reads lines of a file.
+    /// Runs one step of a LOAD DATA statement.
     pub(crate) async fn write_step(
         &mut self,
         plan: &Write,
@@ -307,8 +304,8 @@ impl Executor {
         Ok(entry)
     }
 
-    /// Gives the connections back to the transaction. Those whose part succeeded come first:
-    /// a failed one may end the transaction, and then it must know them.
+    /// Returns the connections to the transaction, successful parts first: a failed part may end
+    /// the transaction, which must know about the others by then.
     async fn settle_parts(
         &mut self,
         plan: &Write,
@@ -369,14 +366,14 @@ impl Executor {
             Affected::Copies => packets().map(|ok| ok.affected_rows).max().unwrap_or(0),
         };
         let inserts = plan.parts.iter().any(|part| inserts(&part.sql));
-        // All have the same tail.
+        // All parts end with the same clauses.
         let shortest = plan.parts.iter().min_by_key(|part| part.sql.len());
         let updates = packets().any(|ok| ok.info.is_empty())
             && shortest.is_some_and(|part| {
                 part.sql.windows(9).any(|word| word.eq_ignore_ascii_case(b"DUPLICATE"))
             });
         let infos: Vec<_> = match plan.affected {
-            // One server says nothing of one row.
+            // A server omits the info string for a single row.
             Affected::Sum if inserts && done.len() > 1 => {
                 packets().map(|ok| info_of_rows(ok, updates)).collect()
             }
@@ -412,7 +409,7 @@ impl Executor {
         Ok(())
     }
 
-    /// The status flags of an answer that the proxy makes itself.
+    /// Returns the status flags for a response that the proxy generates.
     pub(crate) fn status(&self, position: Position) -> Status {
         let mut status = Status::NONE;
         let flags = [
@@ -432,7 +429,8 @@ impl Executor {
     }
 }
 
-/// One server stops at the first row that is wrong, and tells its number in the whole statement.
+/// Moves the error of the earliest row first, numbered within the whole statement, as on one
+/// server.
 fn earliest_error_first<'n>(answered: &mut [Answered<'_>], numbers: impl Fn(ShardId) -> &'n [u64]) {
     let rows = answered.iter_mut().enumerate().filter_map(|(place, part)| {
         let Err(BackendFailure::Told(error)) = &mut part.answer else { return None };
@@ -444,7 +442,7 @@ fn earliest_error_first<'n>(answered: &mut [Answered<'_>], numbers: impl Fn(Shar
     }
 }
 
-/// A value that is there already, as the key's name that the client knows says it.
+/// Makes a duplicate key error name the global index.
 pub(super) fn of_index(failure: Failure, index: &str) -> Failure {
     match failure {
         Failure::Sql(error) if error.number == DUPLICATE => Failure::Sql(error.for_key(index)),
@@ -458,8 +456,8 @@ fn inserts(sql: &[u8]) -> bool {
     is(b"INSERT") || is(b"REPLACE")
 }
 
-/// What a shard says of its rows. It says nothing of one row alone. With ON DUPLICATE KEY
-/// UPDATE a row that stays as it is counts as no duplicate.
+/// Returns a shard's info string, generating the one that servers omit for a single row. With ON
+/// DUPLICATE KEY UPDATE, an unchanged row does not count as a duplicate.
 fn info_of_rows(ok: &OkPacket, updates: bool) -> Bytes {
     if !ok.info.is_empty() {
         return ok.info.clone();
@@ -468,7 +466,7 @@ fn info_of_rows(ok: &OkPacket, updates: bool) -> Bytes {
     format!("Records: 1  Duplicates: {duplicates}  Warnings: {}", ok.warnings).into()
 }
 
-/// Whether the statement can have changed a row: an UPDATE or DELETE that found none has not.
+/// Whether the statement may have changed a row; false if an UPDATE or DELETE matched none.
 fn may_have_written(sql: &[u8], ok: &OkPacket) -> bool {
     let deletes = sql.get(..6).is_some_and(|verb| verb.eq_ignore_ascii_case(b"DELETE"));
     let found_none = deletes || ok.info.starts_with(b"Rows matched: 0 ");

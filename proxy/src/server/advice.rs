@@ -1,5 +1,5 @@
-//! Which columns would make good shard keys: statements that were seen are planned once more, in a catalog where
-//! their table is spread by the column.
+//! Shard key advisor. Replans a table's observed statements against hypothetical catalogs, each of
+//! which shards the table by one candidate column.
 
 use crate::{
     error::SqlError,
@@ -22,36 +22,36 @@ use shardline_router::{
 };
 use std::sync::Arc;
 
-/// Statements that are tried: those with the most calls.
+/// Maximum number of digests to replan; the most frequently called come first.
 const DIGESTS_MAX: usize = 200;
-/// Columns that are tried.
+/// Maximum number of candidate columns.
 const COLUMNS_MAX: usize = 64;
-/// Tables that a table is tried beside.
+/// Maximum number of tables tried as colocation partners.
 const NEIGHBOURS_MAX: usize = 8;
 
-/// A column as a shard key.
+/// The evaluation of one column as a candidate shard key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyTrial {
-    /// Its name.
+    /// The column name.
     pub column: String,
     /// The sharding clause.
     pub clause: String,
-    /// Calls of the table's statements.
+    /// Total calls of the table's statements.
     pub calls: u64,
-    /// Those of them that one shard would answer.
+    /// Calls that would be routed to a single shard.
     pub on_one_shard: u64,
-    /// Why the table cannot be spread so, as it is.
+    /// Why the table cannot be sharded this way as it is; `None` if it can.
     pub problem: Option<String>,
 }
 
-/// A table's statements with a value in place of each mark.
+/// An observed statement, with a sample value in place of each placeholder.
 struct Seen<'a> {
     database: Option<&'a str>,
     sql: String,
     calls: u64,
 }
 
-/// Plans statements in one catalog. The router is its own: plans of a catalog that never was are for nobody else.
+/// Plans against one catalog. It has its own router, so hypothetical plans are never shared.
 struct Planner {
     router: Router,
     catalog: Arc<Catalog>,
@@ -64,7 +64,7 @@ impl Planner {
         Self { router, catalog: Arc::new(catalog), scratch: Scratch::new() }
     }
 
-    /// The plan of a statement, and what it needs.
+    /// Returns a statement's plan and the privileges it needs.
     fn plan(&mut self, seen: &Seen<'_>) -> Option<(Plan, Vec<Need>)> {
         let view = SessionView { database: seen.database, ..SessionView::default() };
         let sql = seen.sql.as_bytes();
@@ -96,7 +96,7 @@ impl Planner {
     }
 }
 
-/// A normalised text with values again. `text` is what strings are.
+/// Replaces a digest's placeholders with sample values. `text` is the value for strings.
 fn with_values(digest: &str, text: &str) -> String {
     let mut out = String::with_capacity(digest.len() + 16);
     let mut rest = digest;
@@ -105,7 +105,7 @@ fn with_values(digest: &str, text: &str) -> String {
         let found = &rest[at..];
         let quote = found.chars().next().filter(|first| *first != '?');
         if let Some(quote) = quote {
-            // A name.
+            // A quoted identifier.
             let end = found[1..].find(quote).map_or(found.len(), |end| end + 2);
             out.push_str(&found[..end]);
             rest = &found[end..];
@@ -126,7 +126,7 @@ fn with_values(digest: &str, text: &str) -> String {
     out + rest
 }
 
-/// The catalog as it would be, the clause that leads there, and what is in the way.
+/// Returns the hypothetical catalog, its sharding clause, and any obstacle to resharding.
 fn spread(
     catalog: &Catalog,
     table: &Table,
@@ -162,7 +162,7 @@ fn spread(
     Ok((trial, clause::render(&made, &table.database), problem))
 }
 
-/// One table of each group of hashed tables whose key is like a column.
+/// Returns one table from each hash colocation group whose key is compatible with `key_type`.
 fn neighbours<'a>(catalog: &'a Catalog, table: &Table, key_type: &KeyType) -> Vec<&'a Arc<Table>> {
     let groups = catalog.groups.values().filter(|group| {
         matches!(group.placement, Placement::Hash(_))
@@ -178,7 +178,7 @@ fn neighbours<'a>(catalog: &'a Catalog, table: &Table, key_type: &KeyType) -> Ve
     groups.filter_map(|group| member(group)).take(NEIGHBOURS_MAX).collect()
 }
 
-/// Each column that can be a shard key, with the best that it comes to: alone, or beside another table.
+/// Returns the best result for each eligible column, standalone or colocated with another table.
 pub(crate) fn keys(
     catalog: &Catalog,
     table: &Table,
@@ -200,7 +200,7 @@ pub(crate) fn keys(
     let mut trials = Vec::new();
     for column in table.columns.iter().take(COLUMNS_MAX) {
         let Ok(key_type) = KeyType::of_column(column) else { continue };
-        // What is compared to a column is a value of it.
+        // The sample literal must be a valid value of the column's type.
         let text = if matches!(key_type, KeyType::Date | KeyType::DateTime { .. }) {
             "2000-01-01"
         } else {
@@ -220,7 +220,7 @@ pub(crate) fn keys(
             if best.as_ref().is_some_and(|best| best.on_one_shard == calls) {
                 break;
             }
-            // A unique key without the column, for one.
+            // Fails if, for example, a unique key does not include the column.
             let Ok((trial, clause, problem)) = spread(catalog, table, &column.name, beside) else {
                 continue;
             };

@@ -1,4 +1,4 @@
-//! A client, from the moment its connection is taken to its end: it gets a place, a thread and a task of its own.
+//! The lifecycle of a client connection: registration, assignment to a thread, login and session.
 
 use crate::{
     cluster::{
@@ -19,14 +19,14 @@ use shardline_wire::{
 };
 use std::{io, sync::Arc, time::Duration};
 
-/// A client's socket, on the event loop of the listener.
+/// A client socket registered with the listener's event loop.
 pub(super) enum Accepted {
     Tcp(tokio::net::TcpStream),
     Unix(tokio::net::UnixStream),
 }
 
 impl Accepted {
-    /// Takes the socket off that event loop.
+    /// Deregisters the socket from the listener's event loop.
     fn detach(self) -> io::Result<Detached> {
         match self {
             Accepted::Tcp(stream) => stream.into_std().map(Detached::Tcp),
@@ -35,14 +35,14 @@ impl Accepted {
     }
 }
 
-/// A client's socket on its way to the thread of its session.
+/// A client socket being handed to its session's thread.
 enum Detached {
     Tcp(std::net::TcpStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
 impl Detached {
-    /// Puts the socket on the current thread's event loop.
+    /// Registers the socket with the current thread's event loop.
     fn attach(self) -> io::Result<Stream> {
         Ok(match self {
             Detached::Tcp(stream) => tokio::net::TcpStream::from_std(stream)?.into(),
@@ -51,7 +51,7 @@ impl Detached {
     }
 }
 
-/// Gives a new connection a place, a thread and a task.
+/// Registers a new connection and spawns its task on a session thread.
 pub(super) fn admit(
     shared: &Arc<Shared>,
     sessions: &Tasks,
@@ -59,7 +59,7 @@ pub(super) fn admit(
     socket: Accepted,
     peer: String,
 ) {
-    // A connection id is unique in the cluster by the id that the lease holds.
+    // The lease's proxy id makes the connection id unique in the cluster.
     let held = shared.lease.load_full().filter(|lease| lease.valid());
     let place = held
         .ok_or_else(SqlError::no_lease)
@@ -67,7 +67,7 @@ pub(super) fn admit(
     let socket = match socket.detach() {
         Ok(socket) => socket,
         Err(error) => {
-            tracing::warn!(%error, "cannot hand a client's socket to a thread");
+            tracing::warn!(%error, "cannot hand a client socket to a session thread");
             return;
         }
     };
@@ -87,7 +87,7 @@ pub(super) fn admit(
     }
 }
 
-/// Tells a client before the greeting that there is no place.
+/// Sends an error instead of the initial handshake, and closes the connection.
 async fn turn_away(socket: Detached, error: SqlError) {
     let Ok(stream) = socket.attach() else { return };
     let mut connection = Connection::new(stream, 0);
@@ -103,7 +103,7 @@ fn packet_of(error: &SqlError) -> ErrPacket {
     ErrPacket { code: error.number, sql_state: error.state, message }
 }
 
-/// One client, from its login to its end.
+/// Serves one client from login to disconnect.
 async fn serve(
     shared: Arc<Shared>,
     socket: Detached,
@@ -111,7 +111,7 @@ async fn serve(
     seat: Seat,
     shutdown: Shutdown,
 ) {
-    // Apart, so that the session does not keep the room that its login took.
+    // Boxed separately, so that the session does not retain the login future's memory.
     let login = Box::pin(log_in(&shared, socket, registration, seat, shutdown));
     let Some(mut session) = login.await else { return };
     shared.metrics.sessions.increment(1.0);
@@ -122,7 +122,7 @@ async fn serve(
     shared.metrics.sessions.decrement(1.0);
 }
 
-/// The session of a client that is let in; any other one was told why not.
+/// Authenticates a client and returns its session; `None` if the login fails.
 async fn log_in(
     shared: &Arc<Shared>,
     socket: Detached,
@@ -134,14 +134,14 @@ async fn log_in(
     let stream = match socket.attach() {
         Ok(stream) => stream,
         Err(error) => {
-            tracing::warn!(session = id, %error, "cannot watch a client's socket");
+            tracing::warn!(session = id, %error, "cannot register a client socket");
             return None;
         }
     };
     let users = shared.users();
     let login = server::accept(stream, id, &shared.wire, &users);
     let accepted = shutdown.or(login).await?.inspect_err(|error| log_refused(id, error)).ok()?;
-    // It keeps its catalog in use.
+    // `users` would keep its catalog in use.
     drop(users);
     if let Some(client) = accepted.forwarded {
         registration.set_host(client.to_string());

@@ -1,6 +1,6 @@
-//! Rates of the last week, kept on the shards: they outlive the proxies that counted them. Each proxy writes its own to
-//! the first shard that takes them, the point that is being filled too, so that little is lost with a proxy. Whoever
-//! reads asks all shards and adds up.
+//! Stores the last week of statement rates on the shards, so that they outlive the proxies. Each
+//! proxy writes its points to the first shard that accepts them, including the unfinished point, so
+//! a crash loses little. Readers query all shards and sum the points.
 
 use super::inside::Inside;
 use crate::{
@@ -13,14 +13,14 @@ use shardline_model::id::ShardId;
 use shardline_txn_driver::control::{Control, ControlError};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 
-/// Between two writes: what is lost with a proxy.
+/// Interval between writes, and so the history lost when a proxy crashes.
 const PAUSE: Duration = Duration::from_secs(10);
-/// Points of a resolution that are written at once.
+/// Maximum number of points per resolution in one write.
 const POINTS_MAX: usize = 300;
-/// Points that a shard is asked for: a week's of sixty proxies.
+/// Maximum number of points read from a shard: one week for 60 proxies.
 const READ_MAX: usize = 60_000;
 const NO_SUCH_TABLE: u16 = 1146;
-/// It is no part of what [`shardline_txn::sql::SETUP`] makes: transactions do without.
+/// Created on demand, not by [`shardline_txn::sql::SETUP`]: transactions do not need it.
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.history (\
      seconds SMALLINT UNSIGNED NOT NULL, \
      unix_s BIGINT UNSIGNED NOT NULL, \
@@ -28,7 +28,7 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.history (\
      point BLOB NOT NULL, \
      PRIMARY KEY (seconds, unix_s, incarnation)) ENGINE=InnoDB";
 
-/// Writes what this proxy counts, until it is told to stop.
+/// Writes this proxy's points periodically until stopped.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let mut known = Known::default();
     let mut ticks = tokio::time::interval(PAUSE);
@@ -43,12 +43,12 @@ pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     }
 }
 
-/// The statement that writes these; None when there are none.
+/// Returns the INSERT for `points`, or `None` if there are none.
 fn written(incarnation: u64, points: &[Point]) -> Option<String> {
     let mut sql =
         "INSERT INTO _shardline.history (seconds, unix_s, incarnation, point) VALUES ".to_owned();
     for (at, point) in points.iter().enumerate() {
-        // Names and numbers alone: nothing that has to be escaped.
+        // The JSON holds only field names and numbers, so it needs no escaping.
         let text = serde_json::to_string(point).ok()?;
         let comma = if at == 0 { "" } else { ", " };
         // Writing to a String does not fail.
@@ -58,13 +58,13 @@ fn written(incarnation: u64, points: &[Point]) -> Option<String> {
     (!points.is_empty()).then(|| sql + " ON DUPLICATE KEY UPDATE point = VALUES(point)")
 }
 
-/// Whether a shard has taken them.
+/// Runs `sql` on the first shard that accepts it. Returns false if none does.
 async fn write(shared: &Shared, sql: &str, now: u64) -> bool {
     let shards = shared.meta.catalog().shard_ids();
     for shard in shards {
         match write_on(&shared.distributed.control, shard, sql, now).await {
             Ok(()) => return true,
-            Err(error) => tracing::debug!(%shard, %error, "it takes no history"),
+            Err(error) => tracing::debug!(%shard, %error, "cannot write statistics history"),
         }
     }
     false
@@ -94,8 +94,8 @@ async fn write_on(
 }
 
 impl Inside {
-    /// Rates of all proxies, also of those that have ended: seconds of a point, the points, and which shards did not
-    /// tell theirs. The finest resolution is not kept: a span of ten minutes at most has none.
+    /// Returns the rates of all proxies, past and present: seconds per point, the points, and a
+    /// note for each shard that failed. Spans of 10 minutes or less have no stored points.
     pub async fn history(&self, span: Duration) -> (u64, Vec<Point>, Vec<String>) {
         let shared = self.shared();
         let (step_s, since) = (step_of(span), unix_s().saturating_sub(span.as_secs()));
@@ -112,12 +112,12 @@ impl Inside {
             match told {
                 Ok(result) => {
                     let values = result.rows.iter().filter_map(|row| row.first()?.as_ref());
-                    // What a newer version wrote in another form is left out.
+                    // Skip points that a newer version wrote in another format.
                     points.extend(values.filter_map(|text| serde_json::from_slice(text).ok()));
                 }
                 Err(error) if error.number() == Some(NO_SUCH_TABLE) => {}
                 Err(error) => {
-                    missing.push(format!("what shard {name} keeps is left out: {error}"));
+                    missing.push(format!("history stored on shard {name} is unavailable: {error}"));
                 }
             }
         }

@@ -14,20 +14,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long nobody may fill an index before it is dropped: its session goes on from step to step.
+/// Idle time after which an unfilled index is dropped; its session may be between steps.
 const LEFT_MIN: Duration = Duration::from_secs(10);
 
-/// How long its drop may wait for open transactions.
+/// How long dropping an abandoned index may wait for open transactions.
 const DROP_MAX: Duration = Duration::from_secs(50);
 
-/// Global indexes that are still to be filled while nobody does that: whoever wanted them is gone.
+/// Tracks global indexes that still need a backfill but have no schema change running.
 #[derive(Default)]
 struct Left {
     seen: HashMap<TableId, Instant>,
 }
 
 impl Left {
-    /// One that was left for a while.
+    /// Returns an index that has been abandoned for longer than [`LEFT_MIN`].
     fn look(&mut self, catalog: &Catalog) -> Option<Arc<GlobalIndex>> {
         let is_left = |index: &&Arc<GlobalIndex>| {
             let tables = || [index.table, index.of].into_iter();
@@ -41,13 +41,13 @@ impl Left {
     }
 }
 
-/// Drops an index that nobody fills.
+/// Drops an abandoned global index.
 async fn drop_left(shared: &Arc<Shared>, index: &GlobalIndex, me: Incarnation) {
     let Some(new) = ddl::global::abandoned(&shared.meta.catalog(), index, me) else { return };
     if let Ok(applied) = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await
         && let Some(id) = applied.first_move
     {
-        tracing::info!(index = index.name, "an index that nobody fills is dropped");
+        tracing::info!(index = index.name, "dropping a global index whose backfill was abandoned");
         crate::cluster::schema_change::begin(shared, id, me, Instant::now() + DROP_MAX);
     }
 }

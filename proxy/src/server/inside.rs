@@ -1,5 +1,4 @@
-//! What others in the process may see of a proxy, and do with it: its sessions, its transactions, its statistics,
-//! and what it would do with a statement.
+//! The in-process interface to a proxy: sessions, transactions, statistics and statement plans.
 
 use super::{
     advice::{self, KeyTrial},
@@ -27,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-/// A proxy, from inside its process.
+/// A handle to a proxy for other components in the same process.
 #[derive(Clone)]
 pub struct Inside {
     shared: Arc<Shared>,
@@ -39,35 +38,35 @@ impl fmt::Debug for Inside {
     }
 }
 
-/// A session.
+/// A snapshot of one session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenSession {
-    /// Its connection id.
+    /// The connection id.
     pub id: u32,
-    /// Its user.
+    /// The user name.
     pub user: String,
-    /// Its client's address.
+    /// The client's address.
     pub host: String,
-    /// Its database.
+    /// The default database, if any.
     pub database: Option<String>,
-    /// `Query`, `Sleep` ...
+    /// The current command, such as `Query` or `Sleep`.
     pub command: Cow<'static, str>,
-    /// How long it has been doing that.
+    /// Time spent in the current command.
     pub elapsed: Duration,
-    /// What it waits for, if not for a shard.
+    /// What the session is waiting for; empty unless it is something other than a shard.
     pub state: Cow<'static, str>,
-    /// What it runs, with marks in place of values.
+    /// The running statement, with literals replaced by placeholders; `None` when idle.
     pub statement: Option<String>,
-    /// Why it keeps connections to shards between its statements.
+    /// Why the session keeps backend connections between statements; `None` if it does not.
     pub pinned_by: Option<String>,
 }
 
-/// Rows of texts; None is NULL.
+/// A result set of strings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeenTable {
-    /// Names of the columns.
+    /// The column names.
     pub columns: Vec<String>,
-    /// The rows.
+    /// The rows; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
 }
 
@@ -80,22 +79,22 @@ impl Inside {
         &self.shared
     }
 
-    /// What statements cost.
+    /// Returns the proxy's statement statistics.
     pub fn statistics(&self) -> &Statistics {
         &self.shared.statistics
     }
 
-    /// The id that its lease holds.
+    /// Returns the proxy id, or `None` without a lease.
     pub fn proxy(&self) -> Option<ProxyId> {
         self.shared.lease.load().as_ref().map(|lease| lease.proxy_id())
     }
 
-    /// This life of it, while it holds a lease.
+    /// Returns the current incarnation, or `None` without a lease.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.shared.lease.load().as_ref().map(|lease| lease.incarnation())
     }
 
-    /// How long it has been up.
+    /// Returns the time since the proxy started.
     pub fn uptime(&self) -> Duration {
         self.shared.registry.uptime()
     }
@@ -105,7 +104,7 @@ impl Inside {
         seen_sessions(self.shared.sessions_here())
     }
 
-    /// The sessions of all proxies, by id, and what is missing of them.
+    /// Returns the sessions of all proxies by id, and notes on those that could not be listed.
     pub async fn all_sessions(&self) -> (Vec<SeenSession>, Vec<String>) {
         let (elsewhere, missing) = self.shared.sessions_elsewhere().await;
         let mut sessions = self.shared.sessions_here();
@@ -114,10 +113,10 @@ impl Inside {
         (seen_sessions(sessions), missing)
     }
 
-    /// Ends a session of any proxy, or what it runs.
+    /// Kills a session, or its running statement, on any proxy.
     ///
     /// # Errors
-    /// There is none of this id, or its proxy does not answer.
+    /// No session has this id, or its proxy does not respond.
     pub async fn kill(&self, id: u64, kill: Kill) -> Result<(), SqlError> {
         match self.shared.registry.find(id) {
             Some(found) => {
@@ -133,11 +132,11 @@ impl Inside {
         seen(transactions::table(&self.shared))
     }
 
-    /// What would be done with a statement, line by line, and how servers would run their parts, if `servers`. It is
-    /// not run, and takes no numbers of a sequence.
+    /// Returns a statement's plan as lines and, if `servers`, each shard's own EXPLAIN. The
+    /// statement is not run and uses no AUTO_INCREMENT values.
     ///
     /// # Errors
-    /// It cannot be planned.
+    /// The statement cannot be planned.
     pub async fn explain(
         &self,
         database: Option<&str>,
@@ -158,11 +157,11 @@ impl Inside {
         show::explained(&self.shared.router, sql, &view, &catalog, &Default::default())
     }
 
-    /// How good each column of a table would be as its shard key, by these statements. It takes
-    /// milliseconds for each column.
+    /// Evaluates each column of a table as its shard key against the digests in `seen`. Takes
+    /// milliseconds per column.
     ///
     /// # Errors
-    /// There is no such table, or it is a view.
+    /// The table does not exist or is a view.
     pub fn key_trials(
         &self,
         database: &str,
@@ -176,20 +175,20 @@ impl Inside {
     }
 }
 
-/// Schema changes that operators ask for.
+/// Schema changes requested by operators.
 impl Inside {
-    /// Makes a database on all shards. One that is there stays as it is.
+    /// Creates a database on all shards, unless it already exists.
     ///
     /// # Errors
-    /// A shard refuses it, or another schema change does not end.
+    /// A shard rejects it, or another schema change does not finish in time.
     pub async fn create_database(&self, name: &str) -> Result<(), SqlError> {
         outside::create_database(&self.shared, name).await
     }
 
-    /// Begins the job that spreads a table anew by a sharding clause, and gives its number.
+    /// Starts a job that reshards a table by a sharding clause, and returns the job id.
     ///
     /// # Errors
-    /// The table cannot be spread so, or something of it is on its way.
+    /// The table cannot be sharded this way, or some of its rows are being moved.
     pub async fn spread_anew(
         &self,
         database: &str,
@@ -217,15 +216,15 @@ fn seen_sessions(sessions: Vec<registry::SessionView>) -> Vec<SeenSession> {
     sessions.into_iter().filter(|session| !is_question(session)).map(seen).collect()
 }
 
-/// A text without its values; None when there is none. What cannot be read is not shown.
+/// Returns a statement without its literals; `None` if empty. Unscannable text is hidden.
 fn masked(statement: &[u8], digest: &mut Digest) -> Option<String> {
     if statement.is_empty() {
         return None;
     }
     match digest.scan(statement, SqlMode::default()) {
         Ok(()) => Some(String::from_utf8_lossy(&digest.text).into_owned()),
-        // It may have been cut in the middle of a value.
-        Err(_) => Some("(a statement that is too long to be shown)".to_owned()),
+        // It may have been truncated inside a literal.
+        Err(_) => Some("(statement too long to display)".to_owned()),
     }
 }
 
@@ -242,7 +241,7 @@ fn seen(table: crate::execute::answer::Table) -> SeenTable {
 }
 
 impl Inside {
-    /// How this process logs in to its own proxy, as other proxies do; None without a password on the shards.
+    /// Returns the peer login for this process's own proxy; `None` without a backend password.
     pub fn own_login(&self) -> Option<OwnLogin> {
         let shared = self.shared();
         let host = match shared.config.listen.ip() {
@@ -255,10 +254,10 @@ impl Inside {
         Some(OwnLogin { address, user: PEER_USER.to_owned(), password })
     }
 
-    /// Asks all other proxies of the cluster, at once. Each may take so long.
+    /// Queries all other proxies concurrently, with `patience` as the timeout for each.
     ///
     /// # Errors
-    /// The metadata service does not answer.
+    /// The metadata service does not respond.
     pub async fn ask_others(
         &self,
         sql: &str,

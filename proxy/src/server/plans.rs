@@ -1,4 +1,4 @@
-//! How the servers would run what a statement sends them: their own EXPLAIN.
+//! Collects the shards' own EXPLAIN output for the parts of a statement.
 
 use super::inside::{Inside, SeenTable};
 use crate::cluster::context::Shared;
@@ -9,20 +9,20 @@ use shardline_router::plan::ShardStatement;
 use shardline_txn_driver::{control::ControlError, steps::texts};
 use std::collections::BTreeMap;
 
-/// Parts that servers are asked about; the others are like them.
+/// Maximum number of parts to explain; the rest are similar.
 const PARTS_MAX: usize = 16;
-/// EXPLAIN may run subqueries: the time that it may take, as each kind of server is told.
+/// Time limit for EXPLAIN, which may run subqueries, in MariaDB and MySQL syntax.
 const TIME_MAX: [&str; 2] =
     ["SET SESSION max_statement_time = 3", "SET SESSION max_execution_time = 3000"];
 
-/// A server's plan of what it would be sent.
+/// A shard's execution plan for its part of a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerPlan {
-    /// The shard.
+    /// The shard name.
     pub shard: String,
-    /// What it would be sent.
+    /// The SQL that the shard would receive.
     pub statement: String,
-    /// Its answer to EXPLAIN, or why there is none.
+    /// The EXPLAIN output, or the reason that it failed.
     pub plan: Result<SeenTable, String>,
 }
 
@@ -47,7 +47,7 @@ impl Inside {
     }
 }
 
-/// The connection is closed afterwards: it has settings and a database of its own.
+/// Runs EXPLAIN on a new connection, which is closed afterwards because its settings change.
 async fn asked(
     shared: &Shared,
     database: Option<&str>,

@@ -1,5 +1,4 @@
-//! Query attributes: what a client says beside a statement. Shards are not told; `traceparent` makes the statement part
-//! of a trace.
+//! Query attributes. They are not forwarded to shards; `traceparent` links a statement to a trace.
 
 use super::Session;
 use crate::error::SqlError;
@@ -14,10 +13,10 @@ use shardline_wire::{
 const TRACE: &str = "traceparent";
 
 impl Session {
-    /// Takes the attributes off a command.
+    /// Strips the query attributes from a command.
     ///
     /// # Errors
-    /// The packet is damaged: where its text begins is not known.
+    /// The packet is malformed, so the start of the SQL text is unknown.
     pub(super) fn take_attributes(&mut self, command: &mut Payload) -> Result<(), SqlError> {
         let attributes = match Command::decode(command) {
             Ok(Command::Query(_)) => command.take_query_attributes(),
@@ -36,7 +35,7 @@ impl Session {
     }
 
     fn executed_with(&mut self, id: u32, command: &mut Payload) -> Result<Attributes, DecodeError> {
-        // One that is not there is told of when it is to run.
+        // An unknown statement id is reported at execution.
         let Ok(prepared) = self.statements.get_mut(id, "") else { return Ok(Vec::new()) };
         let parameters = prepared.parameters;
         let (plain, attributes) =

@@ -1,5 +1,5 @@
-//! COM_STMT_BULK_EXECUTE: an INSERT of one row with many rows of parameters is sent as one of many rows; other changes
-//! run one after the other, as on a server.
+//! COM_STMT_BULK_EXECUTE. A single-row INSERT with many parameter rows becomes one multi-row
+//! INSERT; other DML runs once per parameter row, as on a server.
 
 use super::{
     Session,
@@ -25,7 +25,7 @@ use shardline_wire::{
 };
 use std::{ops::Range, time::Instant};
 
-/// An answer to a change is shorter.
+/// Upper bound on the size of a DML response.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 impl Session {
@@ -99,9 +99,9 @@ impl Session {
         self.statement(statement, None, now).await
     }
 
-    /// Runs a change and adds what it has done.
+    /// Runs one DML statement and adds its counts to `sum`.
     async fn add_one(&mut self, sql: &[u8], sum: &mut OkPacket) -> Result<(), Failure> {
-        // Rows that a change returns are not the client's: it has asked for none.
+        // Discard any returned rows: the client did not request them.
         if let Some(ok) = self.unseen(sql).await? {
             sum.affected_rows += ok.affected_rows;
             if sum.last_insert_id == 0 {
@@ -111,7 +111,7 @@ impl Session {
         Ok(())
     }
 
-    /// Runs a statement whose answer the client does not see; None where it was no OK packet.
+    /// Runs a statement, hiding its response from the client. `None` if it is not an OK packet.
     pub(super) async fn unseen(&mut self, sql: &[u8]) -> Result<Option<OkPacket>, Failure> {
         let held = self.held(sql, Protocol::Text, ANSWER_BYTES_MAX, Overflow::Drop).await;
         let held = held.map_err(Failure::from)?;
@@ -145,7 +145,7 @@ impl Session {
                 }
                 BulkParameter::Ignore if !form.is_row => {
                     return Err(SqlError::not_supported(
-                        "a parameter says that its column stays as it is",
+                        "the IGNORE parameter indicator is not supported in this statement",
                         "prepare a statement that does not set the column",
                     ));
                 }
@@ -159,11 +159,11 @@ impl Session {
     }
 }
 
-/// A text around its parameters.
+/// SQL text split at its parameter markers.
 struct Form<'a> {
-    /// One more than there are parameters.
+    /// The fragments between markers: one more than there are parameters.
     pieces: Vec<&'a [u8]>,
-    /// It is the row of an INSERT.
+    /// Whether the text is the VALUES row of an INSERT.
     is_row: bool,
 }
 
@@ -182,7 +182,7 @@ impl<'a> Form<'a> {
     }
 }
 
-/// Where the one row of an INSERT stands that has all parameters in it.
+/// Returns the byte range of an INSERT's only VALUES row, if it contains all the parameters.
 fn only_row(tokens: &Tokens<'_>) -> Option<Range<usize>> {
     if !tokens.is_keyword(0, "INSERT") && !tokens.is_keyword(0, "REPLACE") {
         return None;

@@ -1,4 +1,4 @@
-//! The character set that a client writes in.
+//! Handling of the client character set.
 
 use super::{
     Session,
@@ -21,10 +21,10 @@ use shardline_wire::{
 use std::borrow::Cow;
 
 impl Session {
-    /// Takes the character sets that a client has connected with.
+    /// Applies the character sets that the client connected with.
     ///
     /// # Errors
-    /// Its statements cannot be read.
+    /// The client character set is not supported.
     pub(super) fn take_names(&mut self, names: Names) -> Result<(), SqlError> {
         check_charset(names.client()).map_err(|refusal| SqlError::refused(&refusal))?;
         self.exec.state.set_names(names);
@@ -32,10 +32,10 @@ impl Session {
         Ok(())
     }
 
-    /// Applies what the client's handshake asks for: its collation, and CLIENT_IGNORE_SPACE.
+    /// Applies the collation and CLIENT_IGNORE_SPACE from the client's handshake.
     ///
     /// # Errors
-    /// Statements in its character set cannot be read.
+    /// The client character set is not supported.
     pub(super) fn take_handshake(&mut self, collation: u16) -> Result<(), SqlError> {
         if self.exec.client.capabilities.contains(Capabilities::IGNORE_SPACE) {
             let mode = "CONCAT_WS(',',NULLIF(@@global.sql_mode,''),'IGNORE_SPACE')";
@@ -46,25 +46,25 @@ impl Session {
         self.take_names(Names::of_login(collation, self.exec.mode))
     }
 
-    /// After `character_set_client` was set. What is brought to UTF-8 here is that for the servers.
+    /// Call after `character_set_client` changes. If the proxy transcodes it, servers get UTF-8.
     pub(super) fn client_characters(&mut self) {
         self.wide = Wide::of(self.exec.state.names().client());
         if self.wide.is_some() {
             let names = self.exec.state.names();
-            // Names that were taken before are taken again.
+            // Cannot fail: these names were accepted before.
             let names = Names::new("utf8mb4", names.results(), names.collation());
             names.into_iter().for_each(|names| self.exec.state.set_names(names));
         }
         self.reads_utf8();
     }
 
-    /// After any of the character sets was set.
+    /// Updates the UTF-8 flags of the SQL mode. Call after any character set changes.
     pub(super) fn reads_utf8(&mut self) {
         self.exec.mode.utf8 = self.wide.is_some() || self.exec.state.names().are_utf8();
         self.exec.mode.utf8_names = self.exec.state.names().client_is_utf8();
     }
 
-    /// Does something with a statement in UTF-8 instead, of which servers are told: its names are those of the catalog then.
+    /// Runs `with` on the statement in UTF-8, the catalog's encoding, declared as such to servers.
     pub(super) async fn as_utf8<T>(
         &mut self,
         sql: &[u8],
@@ -75,7 +75,7 @@ impl Session {
         self.exec.state.set_names(own.with_utf8_client());
         self.reads_utf8();
         let done = with(self, &text).await;
-        // Unless the statement has set others.
+        // Restore the character sets, unless the statement changed them.
         if *self.exec.state.names() == own.with_utf8_client() {
             self.exec.state.set_names(own);
             self.reads_utf8();
@@ -83,7 +83,7 @@ impl Session {
         done
     }
 
-    /// A statement in UTF-8. A server converts it, and makes sure that its strings will come back as they were.
+    /// Converts a statement to UTF-8 on a server, and verifies that it round-trips.
     async fn text_in_utf8(&mut self, sql: &[u8], charset: &str) -> Result<Vec<u8>, Failure> {
         let sql = with_bytes_in_digits(sql, self.exec.mode)?;
         if sql.is_ascii() {
@@ -99,10 +99,10 @@ impl Session {
         }
     }
 
-    /// A command with its text in UTF-8.
+    /// Transcodes a command's text to UTF-8.
     ///
     /// # Errors
-    /// The text has bytes that are no characters.
+    /// The text is not valid in the client character set.
     pub(super) fn in_utf8<'a>(
         &self,
         wide: Wide,
@@ -126,7 +126,7 @@ impl Session {
     }
 }
 
-/// A statement whose strings behind the name of a character set are hexadecimal: no conversion is to change their bytes.
+/// Rewrites strings with a charset introducer as hex literals, so transcoding keeps their bytes.
 fn with_bytes_in_digits(sql: &[u8], mode: SqlMode) -> Result<Vec<u8>, SqlError> {
     let tokens = Lexer::tokenize(sql, mode).map_err(|error| SqlError::refused(&error.into()))?;
     let edit = |index: usize| {
@@ -143,10 +143,10 @@ fn with_bytes_in_digits(sql: &[u8], mode: SqlMode) -> Result<Vec<u8>, SqlError> 
     Ok(naming::replaced(sql, mode, (0..tokens.len()).filter_map(edit).collect()))
 }
 
-/// The texts among parameters, in UTF-8; None for what is as it is.
+/// Transcodes string parameters to UTF-8. `None` marks a parameter that is unchanged.
 ///
 /// # Errors
-/// A text has bytes that are no characters.
+/// A string is not valid in the client character set.
 pub(super) fn texts_in_utf8(
     wide: Wide,
     types: &[ParameterType],
@@ -164,7 +164,7 @@ pub(super) fn texts_in_utf8(
     types.iter().zip(values).map(text).collect()
 }
 
-/// Parameters with these texts in their places, and with all that came before the command in it.
+/// Returns the parameters with `texts` substituted and long data inlined.
 pub(super) fn with_texts<'a>(
     values: &[Parameter<'a>],
     texts: &'a [Option<String>],
@@ -181,7 +181,7 @@ pub(super) fn with_texts<'a>(
         .collect()
 }
 
-/// Whether servers take such a parameter for a text in the client's character set.
+/// Whether servers treat this parameter type as a string in the client character set.
 fn is_text(kind: ColumnType) -> bool {
     matches!(kind, ColumnType::VarChar | ColumnType::VarString | ColumnType::String)
 }

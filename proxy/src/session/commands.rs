@@ -1,4 +1,4 @@
-//! One command of the client: decoded and answered.
+//! Decodes and dispatches one client command.
 
 use super::{Session, prepared::Statements};
 use crate::{
@@ -22,12 +22,11 @@ use shardline_wire::{
 };
 use std::{ops::Range, sync::Arc, time::Instant};
 
-/// Shards that an error names.
+/// Maximum number of shards listed in an error message.
 const SHARDS_NAMED: usize = 5;
 
 impl Session {
-    /// Answers a command that came at `now`; what is queued for the client is sent by the
-    /// caller.
+    /// Handles a command received at `now`. The caller flushes the queued response.
     pub(crate) async fn answer(&mut self, payload: &[u8], now: Instant) -> Result<(), Failure> {
         match Command::decode(payload) {
             Ok(Command::Query(sql)) => {
@@ -45,7 +44,7 @@ impl Session {
         }
     }
 
-    /// The commands that are not asked all the time.
+    /// Handles the less frequent commands.
     async fn command(
         &mut self,
         command: Command<'_>,
@@ -131,12 +130,12 @@ impl Session {
         self.answer_ok_at(Position::Only)
     }
 
-    /// The same for one of several results.
+    /// Queues an OK packet for the result at `position` in a multi-result response.
     pub(crate) fn answer_ok_at(&mut self, position: Position) -> Result<(), Failure> {
         self.answer_ok_saying("", position)
     }
 
-    /// The same with a text for people.
+    /// Queues an OK packet with an info message.
     pub(super) fn answer_ok_saying(
         &mut self,
         text: &'static str,
@@ -168,7 +167,7 @@ impl Session {
         Ok(())
     }
 
-    /// COM_RESET_CONNECTION: as after a new login.
+    /// COM_RESET_CONNECTION: resets the session to its state after login.
     async fn reset(&mut self) -> Result<(), Failure> {
         let finish = self.exec.transaction.finish(
             crate::execute::transaction::Verb::Rollback,
@@ -200,8 +199,7 @@ impl Session {
     async fn change_user(&mut self, rest: &[u8]) -> Result<(), Failure> {
         self.reset().await?;
         let users = self.exec.shared.users();
-        // The connection is lent to the login; a stand-in that is closed already takes
-        // its place meanwhile.
+        // Lend the connection to the login code, leaving a closed placeholder meanwhile.
         let lent = self.lend_connection()?;
         let shared = self.exec.shared.clone();
         let accepted = server::change_user(
@@ -216,11 +214,11 @@ impl Session {
         let accepted = match accepted {
             Ok(accepted) => accepted,
             Err(AcceptError::Refused(error)) => {
-                tracing::info!(session = self.exec.registration.id, %error, "change of user refused");
+                tracing::info!(session = self.exec.registration.id, %error, "COM_CHANGE_USER denied");
                 return Err(ClientLost::Told.into());
             }
             Err(error) => {
-                tracing::debug!(session = self.exec.registration.id, %error, "change of user failed");
+                tracing::debug!(session = self.exec.registration.id, %error, "COM_CHANGE_USER failed");
                 return Err(ClientLost::Told.into());
             }
         };
@@ -246,12 +244,12 @@ impl Session {
 
     fn lend_connection(&mut self) -> Result<Connection, Failure> {
         let (stand_in, _) = tokio::net::UnixStream::pair()
-            .map_err(|error| SqlError::internal(format!("cannot make a socket pair: {error}")))?;
+            .map_err(|error| SqlError::internal(format!("cannot create a socket pair: {error}")))?;
         let stand_in = Connection::new(Stream::from(stand_in), 0);
         Ok(std::mem::replace(&mut self.exec.client.connection, stand_in))
     }
 
-    /// Chooses a database.
+    /// Sets the default database.
     pub(crate) fn use_database(&mut self, name: &str) -> Result<(), SqlError> {
         if !settings::is_system_database(name) && !self.exec.catalog().databases.contains_key(name)
         {
@@ -268,7 +266,7 @@ impl Session {
 
     /// KILL [CONNECTION | QUERY] of a session of any proxy.
     pub(crate) async fn kill(&mut self, id: u64, kill: Kill) -> Result<(), SqlError> {
-        // Another proxy has looked whose it is.
+        // A peer proxy has already checked who owns the session.
         let is_peer = self.user == PEER_USER;
         let Some(found) = self.exec.shared.registry.find(id) else {
             return match is_peer {
@@ -286,7 +284,7 @@ impl Session {
         }
     }
 
-    /// Why the cluster has no binlog to read, and where its shards have theirs.
+    /// Builds the error for a binlog dump request, listing the shards' addresses.
     fn streams_elsewhere(&self) -> SqlError {
         let catalog = self.exec.catalog();
         let address = |shard: &Arc<Shard>| {
@@ -294,8 +292,8 @@ impl Session {
         };
         let shards: Vec<String> = catalog.shards.values().take(SHARDS_NAMED).map(address).collect();
         SqlError::not_supported(
-            format!("each shard has a binlog of its own: {}", shards.join(", ")),
-            "let one reader follow each; shardline cdc endpoints lists them",
+            format!("the proxy has no binlog; each shard has its own: {}", shards.join(", ")),
+            "run one binlog reader per shard; `shardline cdc endpoints` lists the addresses",
         )
     }
 
@@ -311,12 +309,13 @@ impl Session {
         )
     }
 
-    /// COM_QUERY with several statements, when it is one and the client may send such.
+    /// Splits a multi-statement query; `None` for one statement, or if the client may not send
+    /// more.
     pub(super) fn pieces(&self, sql: &[u8]) -> Option<Vec<Range<usize>>> {
         if !self.multi_statements || memchr::memchr(b';', sql).is_none() {
             return None;
         }
-        // A text that cannot be read is refused by the router, with the reason.
+        // The router reports the error for text that cannot be tokenized.
         let pieces = pieces(sql, self.exec.mode).unwrap_or_default();
         (pieces.len() > 1).then_some(pieces)
     }

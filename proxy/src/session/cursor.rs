@@ -1,5 +1,5 @@
-//! Cursors: a client that asks for one fetches the rows of a prepared query in portions, and may run other statements in
-//! between. As on a server all rows are found at once, and kept for it.
+//! Server-side cursors: the client fetches a prepared query's rows in batches and may run other
+//! statements in between. As on a server, the whole result is materialized when the cursor opens.
 
 use super::{Session, prepared::Prepared};
 use crate::{
@@ -17,16 +17,16 @@ use shardline_wire::{
 };
 use std::{sync::Arc, time::Instant};
 
-/// Bytes of the rows that stay in memory.
+/// Maximum bytes of rows kept in memory; the rest is spooled.
 const MEMORY_MAX: usize = 64 * 1024;
-/// Where the flags stand in COM_STMT_EXECUTE.
+/// Byte offset of the flags in COM_STMT_EXECUTE.
 const FLAGS: usize = 5;
 
-/// The rows of a query that were not fetched yet.
+/// The rows of a query that have not been fetched yet.
 #[derive(Debug)]
 pub(super) struct Cursor {
     rows: Spool,
-    /// The packets of the next row; None behind the last one.
+    /// The packets of the next row; `None` after the last row.
     next: Option<BytesMut>,
     _counted: Arc<()>,
 }
@@ -39,7 +39,7 @@ impl Cursor {
     }
 }
 
-/// Whether an execution asks for a cursor, and the statement can have one.
+/// Whether the execution requests a cursor and the statement can have one.
 pub(super) fn is_wanted(payload: &[u8], sql: &[u8], mode: SqlMode) -> bool {
     payload.get(FLAGS).is_some_and(|flags| flags & CURSOR_READ_ONLY != 0)
         && Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
@@ -51,7 +51,7 @@ pub(super) fn is_wanted(payload: &[u8], sql: &[u8], mode: SqlMode) -> bool {
 }
 
 impl Session {
-    /// Runs a query and keeps its rows; the client gets their columns.
+    /// Runs a query and spools its rows. The client receives only the column definitions.
     pub(super) async fn open_cursor(
         &mut self,
         prepared: &mut Prepared,
@@ -59,7 +59,7 @@ impl Session {
         now: Instant,
     ) -> Result<(), Failure> {
         let limits = &self.exec.shared.config.limits;
-        // One is the session's own.
+        // The session itself holds one reference.
         if Arc::strong_count(&self.cursors) > limits.cursors_max {
             return Err(SqlError::too_many_cursors(limits.cursors_max).into());
         }
@@ -77,7 +77,7 @@ impl Session {
         let lost = |error| SqlError::cursor_lost(&error);
         let first = rows.next().await.map_err(lost)?.unwrap_or_default();
         if outcome.is_err() || matches!(first.get(HEADER_LENGTH), Some(&(OK | ERR))) {
-            // No rows, or an error behind them.
+            // Either there is no result set, or an error follows the rows.
             self.exec.client.connection.queue_renumbered(&first);
             while let Some(packets) = rows.next().await.map_err(lost)? {
                 self.send_portion(&packets).await?;
@@ -95,7 +95,7 @@ impl Session {
         if !capabilities.deprecate_eof() {
             rows.next().await.map_err(lost)?;
         }
-        // Whether or not packets that end something are in use, this one says that there is a cursor.
+        // Sent even under DEPRECATE_EOF, because this packet announces the cursor.
         self.end_portion(Status::CURSOR_EXISTS);
         let mut cursor = Cursor { rows, next: None, _counted: self.cursors.clone() };
         cursor.step(capabilities).await?;

@@ -1,5 +1,5 @@
-//! How long a session has been idle. A busy session sets no timer: the one it has is only
-//! looked at, and moved when it fires too early.
+//! The session idle timeout. A busy session does not reset its timer on each command; the timer is
+//! rescheduled only when it fires too early.
 
 use std::{
     future::Future,
@@ -9,13 +9,13 @@ use std::{
 };
 use tokio::time::Sleep;
 
-/// The timer of one session.
+/// The idle timer of one session.
 #[derive(Debug)]
 pub(super) struct IdleTimer {
     since: Instant,
-    /// The timer and the time after which the session ends, for which it was set.
+    /// The timer, and the idle timeout that it was set for.
     timer: Option<(Pin<Box<Sleep>>, Duration)>,
-    /// Whom the timer wakes.
+    /// The waker registered with the timer.
     wakes: Option<Waker>,
 }
 
@@ -26,7 +26,7 @@ impl Default for IdleTimer {
 }
 
 impl IdleTimer {
-    /// The session is idle from now on.
+    /// Marks the session as idle since `now`.
     pub(crate) fn begin(&mut self, now: Instant) {
         self.since = now;
     }
@@ -38,7 +38,7 @@ impl IdleTimer {
             && !timer.is_elapsed()
             && self.wakes.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()))
         {
-            // It will wake this task when it fires: it need not be told again.
+            // The timer already has this task's waker.
             return Poll::Pending;
         }
         self.wakes = Some(cx.waker().clone());

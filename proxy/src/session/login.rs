@@ -1,4 +1,4 @@
-//! What an account asks of a connection besides its password: that it is not locked, TLS, and a client's certificate.
+//! Login checks beyond the password: account lock, TLS and client certificate requirements.
 
 use super::Session;
 use crate::{
@@ -15,11 +15,11 @@ use x509_parser::{
 };
 
 impl Session {
-    /// Looks at a client that has proved its password. Its session begins with the account's default roles.
+    /// Checks an authenticated client, and activates the account's default roles.
     pub(super) fn check_login(&mut self) -> Result<(), SqlError> {
         self.take_default_roles();
         let catalog = self.exec.catalog();
-        // Other proxies have no account.
+        // Peer proxies have no account.
         let Some(account) = catalog.users.get(&self.user) else { return Ok(()) };
         if account.admission.is_locked {
             return Err(SqlError::account_locked());
@@ -43,7 +43,7 @@ impl Session {
     }
 }
 
-/// Whose a certificate is, and who has signed it, as servers compare them: `/C=SE/CN=client`.
+/// Returns a certificate's subject and issuer in the servers' format: `/C=SE/CN=client`.
 fn names(der: &[u8]) -> Option<(String, String)> {
     let (_, certificate) = X509Certificate::from_der(der).ok()?;
     Some((one_line(certificate.subject()), one_line(certificate.issuer())))
@@ -58,7 +58,7 @@ fn one_line(name: &X509Name<'_>) -> String {
 }
 
 impl Session {
-    /// The OK packet that ends the login.
+    /// Sends the OK packet that completes the login.
     pub(crate) async fn welcome(&mut self) -> Result<(), ClientLost> {
         let ok = OkPacket::with_status(self.exec.status(Position::Only));
         self.exec.client.queue_ok(&ok);

@@ -1,4 +1,4 @@
-//! Parameters of prepared statements as the literals that routing and splicing take.
+//! Converts prepared statement parameters to the literals used for routing and SQL rewriting.
 
 use shardline_model::key::Literal;
 use shardline_wire::{
@@ -8,8 +8,8 @@ use shardline_wire::{
 use smallvec::SmallVec;
 use std::borrow::Cow;
 
-/// The literals of an execution's parameters. Text is taken as UTF-8 where it is; other
-/// bytes stay bytes, or text of the session's character set if that is not `utf8`.
+/// Converts an execution's parameters to literals. Valid UTF-8 strings become text, and other bytes
+/// stay binary. Unless `utf8` is set, non-ASCII strings keep the session's character set.
 pub(crate) fn literals<'a>(
     types: &[ParameterType],
     values: &[Parameter<'a>],

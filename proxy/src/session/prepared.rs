@@ -1,5 +1,4 @@
-//! The prepared statements of one session: our ids, the texts, the parameter types and
-//! the long data. Bounded in number and in bytes. No I/O.
+//! A session's prepared statements: ids, SQL, parameter types and long data. Bounded; no I/O.
 
 use super::cursor::Cursor;
 use crate::{config::Limits, error::SqlError};
@@ -18,51 +17,51 @@ use shardline_wire::{
 };
 use std::{collections::HashMap, sync::Arc};
 
-/// The id by which a client of MariaDB means the statement that it has just prepared.
+/// The id with which a MariaDB client refers to its most recently prepared statement.
 const LATEST: u32 = u32::MAX;
 
 /// One prepared statement.
 #[derive(Debug)]
 pub(crate) struct Prepared {
-    /// The client's text.
+    /// The client's SQL text.
     pub(crate) sql: Bytes,
     /// The database that it was prepared in, and runs in.
     pub(crate) database: Option<Box<str>>,
-    /// How many `?` it has.
+    /// The number of `?` markers.
     pub(crate) parameters: usize,
-    /// Which of them are row counts; known from the first execution on.
+    /// Indexes of the parameters that are row counts; `None` before the first execution.
     pub(super) row_counts: Option<Box<[usize]>>,
     /// The parameter types of the last execution.
     pub(crate) types: Option<ParameterTypes>,
-    /// What the last execution sent, when that had attributes.
+    /// The parameters that the last execution sent, if it had query attributes.
     pub(super) sent: Option<Vec<Sent>>,
     /// Long data for the next execution.
     pub(crate) long: LongData,
-    /// Long data was refused; the next execution says so.
+    /// Long data was rejected; the next execution reports the error.
     pub(crate) long_error: bool,
     /// The last execution had long data.
     pub(super) had_long: bool,
-    /// What the last execution found out.
+    /// The template cached by the last execution.
     pub(crate) known: Option<Known>,
-    /// The rows of the last execution, for a client that fetches them.
+    /// The open cursor of the last execution.
     pub(super) cursor: Option<Box<Cursor>>,
 }
 
-/// A statement's template, which is good for as long as the text is read alike.
+/// A cached template, valid while the epoch and the session's parsing context are unchanged.
 #[derive(Debug)]
 pub(crate) struct Known {
     epoch: Epoch,
     database: Option<Box<str>>,
     mode: SqlMode,
     allow_explicit_ids: bool,
-    /// The template.
+    /// The statement's template.
     pub(crate) template: Arc<Template>,
-    /// The literals of the text.
+    /// The spans of the literals in the SQL text.
     pub(crate) literals: Box<[LiteralSpan]>,
 }
 
 impl Known {
-    /// What was just prepared with `scratch`.
+    /// Caches a template that was just prepared with `scratch`.
     pub(crate) fn new(
         view: &SessionView<'_>,
         epoch: Epoch,
@@ -79,7 +78,7 @@ impl Known {
         }
     }
 
-    /// Whether planning anew would give the same.
+    /// Whether the template is still valid for this session view and epoch.
     pub(crate) fn holds(&self, view: &SessionView<'_>, epoch: Epoch) -> bool {
         self.epoch == epoch
             && self.database.as_deref() == view.database
@@ -88,15 +87,15 @@ impl Known {
     }
 }
 
-/// All of one session.
+/// All prepared statements of one session.
 #[derive(Debug)]
 pub(crate) struct Statements {
-    /// None while it is executed.
+    /// A value is `None` while its statement is executing.
     by_id: HashMap<u32, Option<Box<Prepared>>, foldhash::fast::RandomState>,
-    /// Those that SQL text prepared, by name in lower case.
+    /// Statements from SQL-level PREPARE, by lowercase name.
     named: HashMap<String, u32>,
     last_id: u32,
-    /// The last one that was prepared by a command, unless that failed.
+    /// The id from the last COM_STMT_PREPARE; `None` if that failed.
     latest: Option<u32>,
     bytes: usize,
     count_max: usize,
@@ -105,7 +104,7 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    /// None yet.
+    /// Creates an empty set with these limits.
     pub(crate) fn new(limits: &Limits) -> Self {
         Statements {
             by_id: HashMap::default(),
@@ -119,10 +118,10 @@ impl Statements {
         }
     }
 
-    /// Whether one more of `bytes` bytes may be kept.
+    /// Checks that another statement of `bytes` bytes fits.
     ///
     /// # Errors
-    /// A limit is reached.
+    /// The count or size limit is reached.
     pub(crate) fn check_room(&self, bytes: usize) -> Result<(), SqlError> {
         if self.by_id.len() >= self.count_max || self.bytes + bytes > self.bytes_max {
             return Err(SqlError::too_many_statements(self.count_max));
@@ -130,7 +129,7 @@ impl Statements {
         Ok(())
     }
 
-    /// Keeps a statement and gives it an id.
+    /// Stores a statement and returns its new id.
     pub(crate) fn insert(&mut self, sql: Bytes, parameters: usize, database: Option<&str>) -> u32 {
         self.bytes += sql.len();
         loop {
@@ -156,34 +155,34 @@ impl Statements {
         self.last_id
     }
 
-    /// What a client means that does not wait for the ids of its statements.
+    /// Resolves [`LATEST`], which pipelining clients send, to a real id.
     fn meant(&self, id: u32) -> u32 {
         if id == LATEST { self.latest.unwrap_or(id) } else { id }
     }
 
-    /// Notes which statement was prepared last; None when that failed.
+    /// Records the most recently prepared statement; `None` if preparing failed.
     pub(crate) fn set_latest(&mut self, id: Option<u32>) {
         self.latest = id;
     }
 
-    /// The statement of that id.
+    /// Returns the statement with this id.
     ///
     /// # Errors
-    /// There is none.
+    /// The id is unknown.
     pub(crate) fn get_mut(&mut self, id: u32, operation: &str) -> Result<&mut Prepared, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::as_deref_mut);
         prepared.ok_or_else(|| SqlError::unknown_statement(id, operation))
     }
 
-    /// The statement of that id, if it is there.
+    /// Returns the statement with this id, if any.
     pub(crate) fn get(&self, id: u32) -> Option<&Prepared> {
         self.by_id.get(&self.meant(id))?.as_deref()
     }
 
-    /// Takes a statement out for its execution; [`Statements::put_back`] follows.
+    /// Takes a statement out for execution; [`Statements::put_back`] must follow.
     ///
     /// # Errors
-    /// There is none of that id.
+    /// The id is unknown.
     pub(crate) fn lend(&mut self, id: u32) -> Result<Box<Prepared>, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::take);
         prepared.ok_or_else(|| SqlError::unknown_statement(id, "mysqld_stmt_execute"))
@@ -199,7 +198,7 @@ impl Statements {
         }
     }
 
-    /// COM_STMT_SEND_LONG_DATA has no answer: what cannot be kept fails the execution.
+    /// Appends long data. COM_STMT_SEND_LONG_DATA has no response, so errors fail the execution.
     pub(crate) fn append_long(&mut self, id: u32, parameter: u16, data: &[u8]) {
         let limit = self.long_data_max;
         let Ok(prepared) = self.get_mut(id, "mysqld_stmt_send_long_data") else { return };
@@ -209,10 +208,10 @@ impl Statements {
         prepared.long_error |= kept.is_err();
     }
 
-    /// `PREPARE name`: a statement before it of that name is gone already.
+    /// Stores a statement for `PREPARE name`. The caller has removed any previous one.
     ///
     /// # Errors
-    /// A limit is reached.
+    /// The count or size limit is reached.
     pub(crate) fn insert_named(
         &mut self,
         name: String,
@@ -226,12 +225,12 @@ impl Statements {
         Ok(())
     }
 
-    /// That of a name.
+    /// Returns the statement with this name, if any.
     pub(crate) fn named(&self, name: &str) -> Option<&Prepared> {
         self.get(*self.named.get(name)?)
     }
 
-    /// `DEALLOCATE PREPARE name`; false when there is none.
+    /// `DEALLOCATE PREPARE name`. Returns false if the name is unknown.
     pub(crate) fn remove_named(&mut self, name: &str) -> bool {
         let id = self.named.remove(name);
         if let Some(id) = id {

@@ -1,5 +1,4 @@
-//! Prepared statements of the binary protocol: prepared on a shard, executed as statements
-//! with parameters.
+//! Binary-protocol prepared statements: prepared on a shard, then planned with their parameters.
 
 use super::{
     Session,
@@ -44,7 +43,7 @@ impl Session {
         self.exec.shared.check_lease(Instant::now())?;
         self.statements.check_room(sql.len())?;
         let statement = self.examined(sql, Protocol::Binary).await?;
-        // The packet's buffer is shared with what else was received: keep a copy.
+        // Copy the text, because the packet shares its buffer with other received data.
         let id = self.statements.insert(
             Bytes::copy_from_slice(sql),
             statement.parameters.len(),
@@ -55,7 +54,7 @@ impl Session {
         Ok(())
     }
 
-    /// The parameters and columns of a statement that is to be prepared, as a shard tells them, or what is wrong with it.
+    /// Validates a statement for preparation, and gets its parameters and columns from a shard.
     pub(super) async fn examined(
         &mut self,
         sql: &[u8],
@@ -84,7 +83,7 @@ impl Session {
                 return self.prepare_on_shard(sql, &catalog).await;
             }
             Some((Rewrite::InlineParameters, _)) => {
-                // No right depends on a value.
+                // Privileges never depend on parameter values.
                 let values = vec!["0"; scratch.digest().parameters];
                 self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
@@ -142,7 +141,7 @@ impl Session {
             | None => self.prepare_on_shard(sql, &catalog).await?,
         };
         if statement.parameters.len() != parameters {
-            let text = "the statement's parameters are not read alike here and on the servers";
+            let text = "the proxy and the server disagree on the number of parameters";
             return Err(SqlError::internal(text).into());
         }
         Ok(statement)
@@ -198,7 +197,7 @@ impl Session {
         }
     }
 
-    /// Makes a database the current one; that of before, if it was another.
+    /// Switches the default database. Returns the previous one if it was different.
     #[inline]
     pub(super) fn enter_database(&mut self, database: Option<&str>) -> Option<Box<str>> {
         let database = database?;
@@ -246,7 +245,7 @@ impl Session {
         if let Some(wide) = self.wide {
             texts = texts_in_utf8(wide, types, values)?;
             brought = with_texts(values, &texts);
-            // All values go with the command.
+            // Long data is now inlined in the values.
             (values, long) = (&brought, None);
         }
         let mut literals = parameters::literals(types, values, self.exec.mode.utf8);
@@ -271,7 +270,7 @@ impl Session {
         outcome
     }
 
-    /// COM_FIELD_LIST: the columns of a table, as a shard describes them.
+    /// COM_FIELD_LIST: returns a table's columns, as a shard describes them.
     pub(super) async fn field_list(&mut self, table: &[u8]) -> Result<(), Failure> {
         self.exec.shared.check_lease(Instant::now())?;
         self.exec.diagnostics.clear();
@@ -293,7 +292,7 @@ impl Session {
             .iter()
             .map(|column| ColumnDefinition { default: Some(None), ..column.clone() });
         let definitions: Vec<_> = definitions.collect();
-        // The packets of a result set without the count before them.
+        // The response is a result set header without the column count.
         let (capabilities, status) =
             (self.exec.client.capabilities, self.exec.status(Position::Only));
         let packets = header_packets(&definitions, capabilities, status);

@@ -1,35 +1,36 @@
-//! Character sets whose characters may hold quotes and backslashes, such as GBK. What clients send in them is brought to
-//! UTF-8 as it comes, and servers are told that it is UTF-8; results come in the client's own. Pure.
+//! ASCII-unsafe multibyte character sets such as GBK, whose characters may contain quote and
+//! backslash bytes. Client input is converted to UTF-8 on arrival and sent to the servers as UTF-8;
+//! results use the client's character set. No I/O.
 
 use data_encoding::HEXUPPER;
 use encoding_rs::{Encoding, GB18030, GBK, SHIFT_JIS};
 use shardline_router::lexer::{LexError, Lexer, SqlMode, TokenKind, literal::unquote};
 use std::borrow::Cow;
 
-/// One of them.
+/// An ASCII-unsafe multibyte character set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wide {
     /// `gbk`.
     Gbk,
-    /// `gb18030`, which MySQL has.
+    /// `gb18030`, which MySQL supports.
     Gb18030,
-    /// `cp932`: Shift_JIS as Windows has it.
+    /// `cp932`: the Windows variant of Shift_JIS.
     Cp932,
 }
 
-/// Why a text cannot be brought to UTF-8.
+/// Why text cannot be converted to UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreadable {
-    /// It has bytes that are no characters, or characters that servers do not know.
-    #[error("it has bytes that are no characters")]
+    /// The text contains invalid bytes, or characters that servers do not support.
+    #[error("the text contains invalid characters")]
     Characters,
-    /// It is no statement.
+    /// The text cannot be tokenized as SQL.
     #[error(transparent)]
     Statement(#[from] LexError),
 }
 
 impl Wide {
-    /// That of a name, if it is one of them.
+    /// Looks up a character set by name; `None` if it is not one of these.
     pub fn of(charset: &str) -> Option<Self> {
         match charset {
             "gbk" => Some(Self::Gbk),
@@ -39,7 +40,7 @@ impl Wide {
         }
     }
 
-    /// Its name.
+    /// Returns the MySQL name of the character set.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gbk => "gbk",
@@ -56,10 +57,10 @@ impl Wide {
         }
     }
 
-    /// A text in UTF-8, with the characters that servers make of it.
+    /// Converts text to UTF-8, using the same character mapping as the servers.
     ///
     /// # Errors
-    /// Something in it is no character there.
+    /// The text contains a sequence that the servers do not map to a character.
     pub fn utf8(self, text: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
         let (utf8, wrong) = self.encoding().decode_without_bom_handling(text);
         if wrong || !utf8.chars().all(|character| self.has(character)) || !self.same(&utf8, text) {
@@ -68,10 +69,10 @@ impl Wide {
         Ok(utf8)
     }
 
-    /// Whether servers have a character at the place where this library has it.
+    /// Whether the servers encode `character` as the encoding library does.
     fn has(self, character: char) -> bool {
         match (self, character) {
-            // Of the standard's later editions, and those for private use.
+            // Characters from later editions of the standard, and private-use characters.
             (Self::Gbk, '\u{E000}'..'\u{F900}' | '€' | '\u{FE10}'..='\u{FE19}') => false,
             (Self::Gbk, '\u{1E3F}' | '\u{1F9}' | '\u{303E}' | '\u{2FF0}'..='\u{2FFB}') => false,
             (Self::Gb18030, '\u{9FB4}'..='\u{9FBB}' | '\u{E5E5}' | '\u{FE10}'..='\u{FE19}') => {
@@ -82,14 +83,14 @@ impl Wide {
         }
     }
 
-    /// Whether the text comes back, which it does not where it has other ways to write a character.
+    /// Whether the text round-trips; it does not if it uses an alternative encoding of a character.
     fn same(self, utf8: &str, text: &[u8]) -> bool {
         match self {
-            // Several makers have put the same characters into it twice.
+            // cp932 legitimately has duplicate encodings from different vendors.
             Self::Cp932 => true,
             Self::Gb18030 => *self.encoding().encode(utf8).0 == *text,
             Self::Gbk => {
-                // Each character has two bytes: those from FE50 on are of a later edition.
+                // Non-ASCII characters have 2 bytes; those from FE50 on are from a later edition.
                 let mut rest = text.iter();
                 let mut known = true;
                 while let Some(lead) = rest.next() {
@@ -102,11 +103,11 @@ impl Wide {
         }
     }
 
-    /// A statement in UTF-8. A string behind the name of a character set is the client's own bytes, so it is written as
-    /// them.
+    /// Converts a statement to UTF-8. A string after a character set introducer must keep the
+    /// client's bytes, so it becomes a hexadecimal literal.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The statement contains invalid characters or cannot be tokenized.
     pub fn statement(self, sql: &[u8], mode: SqlMode) -> Result<Cow<'_, [u8]>, Unreadable> {
         if sql.is_ascii() {
             return Ok(Cow::Borrowed(sql));

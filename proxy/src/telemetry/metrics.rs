@@ -1,5 +1,5 @@
-//! The proxy's metrics, as handles that are kept: a lookup by name costs more than the
-//! statement's own bookkeeping.
+//! Cached handles to the proxy's metrics. A lookup by name would cost more than the rest of a
+//! statement's bookkeeping.
 
 use crate::error::SqlError;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
@@ -9,19 +9,19 @@ use std::{
     time::Duration,
 };
 
-/// All handles. Made once, after the recorder is installed.
+/// All metric handles. Create them once, after the recorder is installed.
 pub struct Metrics {
     /// Sessions that are connected.
     pub sessions: Gauge,
-    /// Sessions since the start.
+    /// Sessions opened since startup.
     pub connections: Counter,
-    /// Time to an answer, in seconds.
+    /// Statement latency, in seconds.
     pub statement_seconds: Histogram,
     /// Time a statement waited for a backend connection, in seconds.
     pub checkout_seconds: Histogram,
-    /// Time a statement waited for units that change their shard, in seconds.
+    /// Time a statement waited for a cutover, in seconds.
     held_seconds: Histogram,
-    /// Reads, or parts of them, that replicas answer.
+    /// Reads, or parts of reads, served by replicas.
     pub replica_reads: Counter,
     repeats: Counter,
     unmerged: Counter,
@@ -33,7 +33,7 @@ pub struct Metrics {
     ddl: Counter,
     session: Counter,
     refused: Counter,
-    /// Statements since the start, for SHOW STATUS.
+    /// Statements since startup, for SHOW STATUS.
     questions: AtomicU64,
 }
 
@@ -77,18 +77,18 @@ impl Metrics {
         }
     }
 
-    /// Counts a statement that waited so long for units that change their shard.
+    /// Counts a statement that waited for a cutover, and records the wait.
     pub fn held(&self, waited: Duration) {
         self.held.increment(1);
         self.held_seconds.record(waited.as_secs_f64());
     }
 
-    /// Counts a statement that is run again, since another transaction was in its way.
+    /// Counts a statement that is retried after a conflict with another transaction.
     pub fn repeated(&self) {
         self.repeats.increment(1);
     }
 
-    /// Counts a query that was read a second time, since its merge was given up.
+    /// Counts a query whose merge fell back to a compute plan.
     pub fn unmerged(&self) {
         self.unmerged.increment(1);
     }
@@ -98,12 +98,12 @@ impl Metrics {
         self.questions.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Commands since the start.
+    /// Returns the number of commands since startup.
     pub fn questions(&self) -> u64 {
         self.questions.load(Ordering::Relaxed)
     }
 
-    /// Counts an error that a client is told.
+    /// Counts an error returned to a client.
     pub fn error(&self, error: &SqlError) {
         counter!("shardline_proxy_errors_total", "error" => error.metric).increment(1);
     }

@@ -1,6 +1,6 @@
-//! What statements cost: digests with their times, slow statements, and a week of rates at falling resolution.
-//! Each thread that serves sessions has a table of its own, which only whoever reads also locks; what is read is
-//! merged then. Everything is bounded, and nothing is allocated for a digest that is known.
+//! Statement statistics: per-digest latencies, slow statements, and a week of rates at decreasing
+//! resolution. Each session thread has its own table, contended only by readers, which merge the
+//! tables. All memory is bounded, and counting a known digest does not allocate.
 
 mod digests;
 mod histogram;
@@ -36,12 +36,12 @@ use std::{
 };
 use traces::Traces;
 
-/// From here on a statement is slow, unless something else is set.
+/// The default slow statement threshold.
 pub const SLOW_USUAL: Duration = Duration::from_millis(200);
-/// Between two points of the series.
+/// Interval between points of the time series.
 pub(crate) const POINT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Points that say what is usual now.
+/// Number of recent points from which the typical p99 latency is computed.
 const USUAL_POINTS: usize = 5;
 
 /// All statistics of a proxy.
@@ -49,7 +49,7 @@ const USUAL_POINTS: usize = 5;
 pub struct Statistics {
     workers: Box<[Mutex<Worker>]>,
     slow: SlowLog,
-    /// Where somebody takes them.
+    /// Traced statements awaiting export; `None` if no collector is configured.
     traces: Option<Traces>,
     series: Mutex<Series>,
     slow_from: Duration,
@@ -57,7 +57,7 @@ pub struct Statistics {
     began_unix: Duration,
 }
 
-/// What one thread has counted.
+/// One thread's statistics.
 #[derive(Debug, Default)]
 struct Worker {
     digests: DigestTable,
@@ -65,20 +65,20 @@ struct Worker {
     samples: KeySamples,
 }
 
-/// The statement that a session runs, as far as statistics go.
+/// Statistics collected for a session's current statement.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     slot: Option<Slot>,
     shards: SmallVec<[ShardId; 4]>,
     times: SmallVec<[(ShardId, Duration); 4]>,
     since: Option<Instant>,
-    /// Of the transaction that it is part of.
+    /// The sampling state of the enclosing transaction.
     sampling: Sampling,
     trace: Option<TraceParent>,
 }
 
 impl Observed {
-    /// A statement begins.
+    /// Resets the state for a new statement.
     pub(crate) fn begin(&mut self, since: Instant) {
         self.slot = None;
         self.shards.clear();
@@ -87,12 +87,12 @@ impl Observed {
         self.since = Some(since);
     }
 
-    /// Others ran for it: it counts as the statement that it was.
+    /// Restores the digest of `before`, after other statements ran on its behalf.
     pub(crate) fn counts_as(&mut self, before: &Observed) {
         self.slot.clone_from(&before.slot);
     }
 
-    /// Where it runs.
+    /// Records the shards that the plan uses.
     pub(crate) fn planned(&mut self, plan: &Plan) {
         match plan {
             Plan::Single(Single { target: Target::Shard(shard), .. }) => self.on_shards([*shard]),
@@ -108,7 +108,7 @@ impl Observed {
         }
     }
 
-    /// Where it runs, and the keys that it reaches.
+    /// Records the statement's shards and keys, if its transaction is sampled.
     pub(crate) fn reaches(&mut self, template: &Template, input: &BindInput<'_>, plan: &Plan) {
         let traits = template.traits();
         self.sampling.add(|| {
@@ -128,7 +128,7 @@ impl Observed {
         self.shards.extend(shards);
     }
 
-    /// A shard has answered all of its part.
+    /// Records the time at which a shard finished responding.
     pub(crate) fn answered(&mut self, shard: ShardId) {
         if let Some(since) = self.since.filter(|_| self.times.len() < self.shards.len()) {
             self.times.push((shard, since.elapsed()));
@@ -136,23 +136,23 @@ impl Observed {
     }
 }
 
-/// How a statement ended.
+/// The outcome and context of a finished statement.
 pub struct Ended<'a> {
     pub(crate) started: Instant,
     pub(crate) ended: Instant,
-    /// The number of its error.
+    /// The error number, if the statement failed.
     pub(crate) error: Option<u16>,
     pub(crate) user: &'a str,
     pub(crate) host: &'a str,
     pub(crate) session: u32,
-    /// Whether no transaction goes on.
+    /// Whether the session is outside a transaction after the statement.
     pub(crate) outside: bool,
-    /// Its text with its values, if it was slow.
+    /// The SQL text including literals, if the statement was slow.
     pub(crate) sample: Option<Arc<str>>,
 }
 
 impl Statistics {
-    /// Empty ones for so many threads.
+    /// Creates empty statistics for `workers` threads.
     pub fn new(workers: usize, slow_from: Duration, keeps_traces: bool) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
@@ -171,12 +171,12 @@ impl Statistics {
         }
     }
 
-    /// Whether something that ran on shards was slow.
+    /// Whether a statement ran on shards and reached the slow threshold.
     pub(crate) fn was_slow(&self, observed: &Observed, took: Duration) -> bool {
         took >= self.slow_from && !observed.shards.is_empty()
     }
 
-    /// Since when they count, in seconds since 1970.
+    /// Returns when collection started, in Unix seconds.
     pub fn since_unix_s(&self) -> u64 {
         self.began_unix.as_secs()
     }
@@ -189,7 +189,7 @@ impl Statistics {
         self.workers.get(usize::from(worker.0))
     }
 
-    /// The statement of a session has this digest; `of_rows` when it reads or writes rows.
+    /// Sets the current statement's digest. `of_rows` is true if it reads or writes rows.
     pub(crate) fn is(
         &self,
         worker: WorkerId,
@@ -205,7 +205,7 @@ impl Statistics {
         }
     }
 
-    /// A statement may name the trace that it is part of.
+    /// Takes the trace context from a comment in `sql`, if there is one.
     #[inline]
     pub(crate) fn is_traced(&self, observed: &mut Observed, sql: &[u8]) {
         if self.traces.is_some() && observed.trace.is_none() {
@@ -213,19 +213,19 @@ impl Statistics {
         }
     }
 
-    /// The client names the trace beside the statement.
+    /// Sets the trace context that the client sent separately from the SQL text.
     pub(crate) fn belongs_to(&self, observed: &mut Observed, trace: &str) {
         if self.traces.is_some() {
             observed.trace = TraceParent::read(trace);
         }
     }
 
-    /// The statements of traces that have ended since this was called last.
+    /// Takes the traced statements that have finished since the last call.
     pub fn take_traced(&self) -> Vec<TracedStatement> {
         self.traces.as_ref().map_or_else(Vec::new, Traces::take)
     }
 
-    /// A command has ended.
+    /// Records a finished command.
     pub(crate) fn ended(&self, worker: WorkerId, observed: &mut Observed, end: &Ended<'_>) {
         let Some(worker) = self.worker(worker) else { return };
         let took = end.ended.saturating_duration_since(end.started);
@@ -285,7 +285,7 @@ impl Statistics {
         });
     }
 
-    /// All digests that are kept, those of all threads together.
+    /// Returns the retained digests, merged across threads.
     pub fn digests(&self) -> DigestTotals {
         let mut totals = DigestTotals::default();
         for worker in &self.workers {
@@ -294,14 +294,14 @@ impl Statistics {
         totals
     }
 
-    /// Some of the transactions of the last hours, with the keys that they reached. Minutes of several
-    /// threads are listed one by one.
+    /// Returns the sampled transactions of the last hours, with the keys that they accessed. Each
+    /// thread's minutes are listed separately.
     pub fn sampled(&self) -> Vec<SampledMinute> {
         let of = |worker: &Mutex<Worker>| worker.lock().samples.all().cloned().collect::<Vec<_>>();
         self.workers.iter().flat_map(of).collect()
     }
 
-    /// Slow statements with a number above this one, the oldest first.
+    /// Returns the slow statements numbered above `number`, oldest first.
     pub fn slow_since(&self, number: u64) -> Vec<Arc<SlowStatement>> {
         self.slow.since(number)
     }
@@ -311,22 +311,22 @@ impl Statistics {
         self.slow.last()
     }
 
-    /// Points not older than `span`, and how many seconds each stands for.
+    /// Returns the seconds per point, and the points not older than `span`.
     pub fn series(&self, span: Duration) -> (u64, Vec<Point>) {
         self.series.lock().points(span)
     }
 
-    /// Points that somebody does not know who keeps them.
+    /// Returns the points that `known` does not mark as persisted.
     pub(crate) fn points_after(&self, known: &Known, points_max: usize) -> Vec<Point> {
         self.series.lock().after(known, points_max)
     }
 
-    /// The last second.
+    /// Returns the point for the last second.
     pub fn last_point(&self) -> Option<Point> {
         self.series.lock().last()
     }
 
-    /// What the clients do and feel.
+    /// Returns the current client load and latency.
     pub(crate) fn load(&self) -> ProxyLoad {
         let Some((point, usual)) = self.series.lock().usual(USUAL_POINTS) else {
             return ProxyLoad::default();
@@ -341,7 +341,7 @@ impl Statistics {
         }
     }
 
-    /// Makes a point of what was counted since the last one.
+    /// Appends a point with everything counted since the previous one.
     pub(crate) fn make_point(&self, sessions: u64, running: u64) {
         let mut counters = Counters::default();
         let now = self.unix(Instant::now()).as_secs();

@@ -1,5 +1,5 @@
-//! A sum over the rows of a result, in any order: two answers to one statement have the same, unless they differ in what
-//! is sure of it. Pure.
+//! An order-independent checksum of a result set. It covers only deterministic columns, so two
+//! correct results of the same statement have the same checksum. No I/O.
 
 use shardline_router::plan::{ColumnRef, Merge};
 use shardline_wire::{
@@ -10,19 +10,19 @@ use shardline_wire::{
 use std::borrow::Cow;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Rows that are shown of an answer that differs.
+/// Number of rows shown from a mismatched result.
 const SHOWN_MAX: usize = 3;
 
-/// The sum.
+/// The running checksum of a result set.
 #[derive(Clone, Debug)]
 pub(crate) struct Summed {
-    /// The statement's own columns that groups compute or are told apart by; None where there are no groups.
+    /// The visible group key and aggregate columns; `None` without grouping.
     of_groups: Option<Vec<usize>>,
-    /// A text stands for all that are equal to it.
+    /// Whether a string may stand for any other that is equal under its collation.
     texts_vary: bool,
-    /// Whether each column counts; empty before they are known.
+    /// Whether each column is included; empty until the columns are known.
     counts: Vec<bool>,
-    /// Their types.
+    /// The column types.
     columns: Vec<BinaryColumn>,
     rows: u64,
     sum: u64,
@@ -30,7 +30,7 @@ pub(crate) struct Summed {
 }
 
 impl Summed {
-    /// For rows that are merged in this way.
+    /// Creates a checksum for the rows that `merge` produces.
     pub(crate) fn new(merge: &Merge) -> Self {
         let visible = |column: ColumnRef| match column {
             ColumnRef::Visible(index) => Some(index),
@@ -53,15 +53,15 @@ impl Summed {
         }
     }
 
-    /// The same without rows.
+    /// Returns an empty checksum over the same columns.
     pub(crate) fn again(&self) -> Self {
         Self { rows: 0, sum: 0, shown: Vec::new(), ..self.clone() }
     }
 
-    /// The columns are known.
+    /// Sets the result's columns and decides which are included.
     pub(crate) fn columns(&mut self, columns: &[ColumnDefinition]) {
         let counts = |(index, column): (usize, &ColumnDefinition)| {
-            // Sums of them depend on the order of the rows.
+            // Floating-point sums depend on row order.
             let exact = !matches!(column.kind, ColumnType::Float | ColumnType::Double);
             let text = column.charset != BINARY_CHARSET;
             let told = self.of_groups.as_ref().is_none_or(|told| told.contains(&index));
@@ -78,7 +78,7 @@ impl Summed {
         self.add_values(TextRow::new(row).map(|value| value.ok().flatten()));
     }
 
-    /// Adds a row of the binary protocol, as its text would count.
+    /// Adds a binary-protocol row, with the same checksum as its text form.
     pub(crate) fn add_binary(&mut self, row: &[u8]) {
         let columns = self.columns.clone();
         let values = BinaryRow::new(row, &columns).into_iter().flatten();
@@ -112,12 +112,12 @@ impl Summed {
         (self.rows, self.sum) == (other.rows, other.sum)
     }
 
-    /// It in words, without a value of its rows.
+    /// Describes the result by row count and checksum, without row values.
     pub(crate) fn digest(&self) -> String {
         format!("{} rows with checksum {:016x}", self.rows, self.sum)
     }
 
-    /// It in words, with its first rows.
+    /// Describes the result by row count and its first rows.
     pub(crate) fn told(&self) -> String {
         format!("{} rows: {}", self.rows, self.shown.join("; "))
     }
@@ -125,7 +125,7 @@ impl Summed {
 
 fn text_of(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
     let text = match value {
-        // Floating-point numbers do not count.
+        // Floating-point values are not included.
         Value::Null | Value::Float(_) | Value::Double(_) => return None,
         Value::Bytes(bytes) => return Some(bytes.into()),
         Value::Int(number) => number.to_string(),
@@ -137,7 +137,7 @@ fn text_of(value: Value<'_>) -> Option<Cow<'_, [u8]>> {
     Some(text.into_bytes().into())
 }
 
-/// A value without the zeros that its column's width asks for, which the binary protocol does not send.
+/// Strips the zero padding that the text protocol adds and the binary protocol does not send.
 fn unpadded(mut text: &[u8], kind: ColumnType) -> &[u8] {
     use ColumnType::{DateTime, Int24, Long, LongLong, Short, Time, Timestamp, Tiny, Year};
     match kind {

@@ -1,31 +1,30 @@
-//! An incarnation's account on the servers, as SQL text. Its privileges are in
-//! [`crate::restricted`]. Its password is random, lives
-//! in memory, and is in no log. Pure but for the random bytes.
+//! Builds the SQL that creates an incarnation's backend account. The password is random, is kept
+//! only in memory and is never logged. No I/O except for reading random bytes.
 //!
-//! The account has the host of the configured account that the server matched: the same clients'
-//! hosts may log in, neither more nor fewer, and no other account (anonymous ones, which MariaDB
-//! puts before `%`) is in its way where none was in the way of the configured one.
+//! The account uses the host of the configured account that the server matched. Exactly the same
+//! client hosts can therefore log in, and no other account (such as an anonymous one, which MariaDB
+//! sorts before `%`) shadows it unless it also shadows the configured account.
 
 use data_encoding::HEXLOWER;
 use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
 
-/// What every such account's name begins with.
+/// The name prefix of incarnation accounts.
 const PREFIX: &str = "shardline-";
-/// Random bytes of a password; it is written as hexadecimal digits.
+/// Random bytes per password, which is written in hexadecimal.
 const PASSWORD_BYTES: usize = 24;
-/// What the rules for passwords that servers may have ask for beside digits.
+/// A suffix that satisfies the character class rules of password validation plugins.
 const PASSWORD_VARIETY: &str = "aZ_";
-/// Ways to log in that the proxy knows and an account may be made with, on MySQL.
+/// MySQL authentication plugins that the proxy supports for its accounts.
 const PLUGINS: [&str; 2] = ["caching_sha2_password", "mysql_native_password"];
 
-/// The account of an incarnation on the servers. No two incarnations share one, so locking it
-/// and killing its connections ends all that an incarnation may still do.
+/// Returns an incarnation's user name on the servers. No two incarnations share one, so locking the
+/// account and killing its connections stops all of the incarnation's activity.
 pub fn account_name(incarnation: Incarnation) -> String {
     format!("{PREFIX}{}", incarnation.0)
 }
 
-/// A new password, or None when the system gives no random bytes.
+/// Generates a password; `None` if the system's random source fails.
 pub(crate) fn random_password() -> Option<String> {
     let mut bytes = [0; PASSWORD_BYTES];
     rustls::crypto::aws_lc_rs::default_provider().secure_random.fill(&mut bytes).ok()?;
@@ -33,7 +32,7 @@ pub(crate) fn random_password() -> Option<String> {
     Some(digits + PASSWORD_VARIETY)
 }
 
-/// An account as the servers name it.
+/// A server account, `user@host`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
     pub user: String,
@@ -41,36 +40,36 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// From `user@host`, which CURRENT_USER() tells; a host has no `@`.
+    /// Parses `user@host` as CURRENT_USER() returns it; a host contains no `@`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (user, host) = text.rsplit_once('@')?;
         Some(Account { user: user.to_owned(), host: host.to_owned() })
     }
 
-    /// An incarnation's account on this host.
+    /// Returns an incarnation's account for `host`.
     pub(crate) fn of(incarnation: Incarnation, host: &str) -> Self {
         Account { user: account_name(incarnation), host: host.to_owned() }
     }
 
-    /// As it stands in statements.
+    /// Formats the account for use in SQL.
     pub(crate) fn quoted(&self) -> String {
         format!("{}@{}", quote_string(&self.user), quote_string(&self.host))
     }
 }
 
-/// What SHOW CREATE USER says of the configured account that its double must have too.
+/// The clauses of the configured account's SHOW CREATE USER that an incarnation's account copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Login {
     /// `REQUIRE ..`, or empty.
     require: String,
-    /// The plugin, where it is named (MySQL).
+    /// The authentication plugin, if one is named (MySQL).
     plugin: Option<&'static str>,
     /// `DEFAULT ROLE ..`, or empty (MySQL).
     roles: String,
 }
 
 impl Login {
-    /// From the answer of SHOW CREATE USER.
+    /// Parses the output of SHOW CREATE USER.
     pub(crate) fn parse(statement: &str) -> Self {
         let Ok(tokens) = Lexer::tokenize(statement.as_bytes(), SqlMode::default()) else {
             return Login::default();
@@ -104,23 +103,23 @@ impl Login {
         }
     }
 
-    /// CREATE USER or ALTER USER. It holds the password: not for logs.
+    /// Builds CREATE USER or ALTER USER. The result contains the password: never log it.
     pub(crate) fn sql(&self, verb: &str, account: &Account, password: &str) -> String {
         let plugin = self.plugin.map(|plugin| format!("WITH {plugin} ")).unwrap_or_default();
         let (account, password) = (account.quoted(), quote_string(password));
         format!("{verb} USER {account} IDENTIFIED {plugin}BY {password} {}", self.require)
     }
 
-    /// The roles that are active after its login, to be said when it has them.
+    /// Builds SET DEFAULT ROLE, to be run after the roles are granted.
     pub(crate) fn default_roles(&self, account: &Account) -> Option<String> {
         let given = !self.roles.is_empty();
         given.then(|| format!("SET {} TO {}", self.roles, account.quoted()))
     }
 }
 
-/// A statement of SHOW GRANTS for another account: `from` replaced by `to`, without what says
-/// how to log in. None for a statement about somebody else (MariaDB lists a role's grants
-/// too), and for PROXY, which no session needs.
+/// Rewrites a line of SHOW GRANTS for `from` to apply to `to`, without its authentication clauses.
+/// Returns `None` for another grantee (MariaDB also lists the grants of roles) and for PROXY, which
+/// no session needs.
 pub(crate) fn grant_for(statement: &str, from: &Account, to: &Account) -> Option<String> {
     let tokens = Lexer::tokenize(statement.as_bytes(), SqlMode::default()).ok()?;
     let before_name = if tokens.is_keyword(0, "GRANT") {
@@ -153,8 +152,8 @@ pub(crate) fn grant_for(statement: &str, from: &Account, to: &Account) -> Option
     Some(sql)
 }
 
-/// What the configured account cannot do, of what fencing and undoing take. Nothing is said
-/// where it has roles, whose privileges are not listed.
+/// Lists the privileges that fencing and compensation need and the configured account lacks. Empty
+/// if the account has roles, because their privileges are not listed.
 pub(crate) fn missing_privileges(grants: &[String], account: &Account) -> Vec<&'static str> {
     let mut privileges: Vec<String> = Vec::new();
     for grant in grants {

@@ -1,4 +1,5 @@
-//! What is asked of anchors: to abort, and to tell how a transaction stands. All over control connections; nothing here decides by itself.
+//! Requests to an anchor over control connections: abort a transaction, or read its decision.
+//! Nothing here makes a decision itself.
 
 use crate::{
     account::account_name,
@@ -13,17 +14,17 @@ use shardline_txn::{
     xid::Xid,
 };
 
-/// What a server says a thread is doing that waits for a replica's acknowledgement.
+/// Part of the process list state of a thread that waits for a semi-sync acknowledgement.
 const WAITING_FOR_REPLICA: &str = "semi-sync";
 
 impl Control {
-    /// Inserts `gtx(xid, ABORTED)` on the anchor, and tells what is there instead if it cannot.
+    /// Inserts `gtx(xid, ABORTED)` on the anchor. On a conflict, returns the existing decision.
     pub(crate) async fn insert_aborted(&self, names: Names<'_>) -> AbortAnswer {
         match self.try_insert_aborted(names).await {
             Ok(answer) => answer,
             Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => AbortAnswer::Waiting,
             Err(error) => {
-                tracing::debug!(xid = %names.xid, anchor = %names.anchor, %error, "cannot abort yet");
+                tracing::debug!(xid = %names.xid, anchor = %names.anchor, %error, "cannot record an abort on the anchor yet");
                 AbortAnswer::Unreachable
             }
         }
@@ -42,7 +43,7 @@ impl Control {
                 return Err(ControlError::Refused(error));
             }
         }
-        // What it says counts once it is as durable as a commit behind it.
+        // The existing row may be trusted only once a later commit proves it durable.
         let mut answer = connection.run(&sql::truth(names.xid)).await?;
         connection.release();
         if let Some((_, error)) = answer.failed {
@@ -52,8 +53,8 @@ impl Control {
         Ok(read.map_or(AbortAnswer::Unreachable, |read| AbortAnswer::of_duplicate(names.xid, read)))
     }
 
-    /// Kills the connection that holds a decision uncommitted: only one of its incarnation's
-    /// account.
+    /// Kills the connection that holds an uncommitted decision, but only if it belongs to the
+    /// account of the transaction's incarnation.
     pub(crate) async fn kill_anchor(&self, xid: Xid, anchor: ShardId, thread: u64) {
         let account = account_name(xid.incarnation);
         if let Err(error) = self.kill_writer(anchor, thread, |user| user == account).await {
@@ -61,8 +62,9 @@ impl Control {
         }
     }
 
-    /// Kills a connection whose account is one of those meant; whether it did. Not while it waits
-    /// for a replica: what it holds is committed, and killing it would show what a failover loses.
+    /// Kills a connection if `is_meant` accepts its user, and returns whether it did. Never kills
+    /// one that waits for a semi-sync acknowledgement: its transaction is committed locally, and
+    /// killing it would expose data that a failover can lose.
     pub(super) async fn kill_writer(
         &self,
         shard: ShardId,
@@ -82,14 +84,14 @@ impl Control {
         Ok(true)
     }
 
-    /// How a transaction stands by its anchor; None when that does not answer.
+    /// Reads a transaction's state from its anchor; `None` if the anchor does not respond.
     pub(crate) async fn standing(&self, xid: Xid, anchor: ShardId) -> Option<Standing> {
         let rows = self.query(anchor, &sql::read_decision(xid)).await.ok()?;
         reading(&rows).map(|reading| standing(xid, reading))
     }
 
-    /// How several transactions stand by their common anchor, in this order; None when that
-    /// does not answer.
+    /// Reads the states of `xids`, in order, from their common anchor; `None` if it does not
+    /// respond.
     pub(super) async fn standings(&self, xids: &[Xid], anchor: ShardId) -> Option<Vec<Standing>> {
         let answer = self.query(anchor, &sql::read_decisions(xids)).await.ok()?;
         let readings = answer.rows.iter().map(|row| reading_of(row));
@@ -102,7 +104,7 @@ impl Control {
     }
 }
 
-/// The row of [`sql::read_decision`].
+/// Parses the result of [`sql::read_decision`].
 fn reading(result: &TextResult) -> Option<Reading> {
     reading_of(result.rows.first()?)
 }
@@ -118,18 +120,18 @@ fn reading_of(row: &[Option<Bytes>]) -> Option<Reading> {
     }
 }
 
-/// A number in the text protocol.
+/// Parses an unsigned integer in the text protocol.
 pub fn number(text: &Bytes) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// A transaction's name as a server stores it.
+/// Parses an xid in its stored form.
 pub fn xid_of(bytes: &Bytes) -> Option<Xid> {
     <[u8; 16]>::try_from(bytes.as_ref()).ok().map(Xid::from_bytes)
 }
 
-/// A row of [`sql::check_from_aside`]: a transaction and its anchor, None when its branch has
-/// just gone.
+/// Parses a row of [`sql::check_from_aside`]: a lock holder's xid and anchor. The anchor is `None`
+/// if the holder's branch row is gone.
 pub fn holder_of(row: &[Option<Bytes>]) -> Option<(Xid, Option<ShardId>)> {
     let [Some(xid), anchor] = row else { return None };
     let anchor = match anchor {

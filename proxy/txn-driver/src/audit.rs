@@ -1,16 +1,16 @@
-//! The auditor: reads in the binlogs of all shards what became of each transaction over several of them,
-//! and says when one is on some of its shards only. Pure: local transactions in, verdicts out.
-//! [`gather`] makes them from a binlog's events, and [`follow`] reads the logs.
+//! The auditor: checks in the binlogs of all shards that each distributed transaction was atomic.
+//! No I/O: it takes local transactions and returns verdicts. [`gather`] builds them from binlog
+//! events, and [`follow`] reads the binlogs.
 //!
-//! It trusts nothing that the protocol says of itself but these rows: a `branch` row goes into a
-//! branch's own local transaction, a `gtx` row into the anchor's, and a branch is undone in the local
-//! transaction that deletes its row. So of a committed transaction every branch must have had its row, and
-//! the deletion must change no data; of an aborted one each branch that had one must be deleted together
-//! with changes that are exactly its own backwards. What others changed in between shows there too.
+//! It relies on only these protocol facts: a `branch` row is written in the branch's own local
+//! transaction, a `gtx` row in the anchor's, and a branch is compensated in the local transaction
+//! that deletes its row. So for a committed transaction, every branch must have had a row, and
+//! deleting it must change no data. For an aborted one, each branch row must be deleted together
+//! with the exact inverse of the branch's changes. Intervening writes by others show up there too.
 //!
-//! Shards are read in rounds. What had happened anywhere before something that was read in one round has been
-//! read by the end of the next. A transaction that had begun before the first round may lack its
-//! beginning: nothing is said of it.
+//! Shards are read in rounds. Everything that happened, on any shard, before an event read in one
+//! round has been read by the end of the next. A transaction that began before the first round may
+//! be incomplete in what was read, and is not judged.
 
 pub mod follow;
 pub(crate) mod gather;
@@ -19,69 +19,69 @@ use shardline_model::id::ShardId;
 use shardline_txn::{outcome::Decision, xid::Xid};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Transactions that are followed at once; beyond it nothing is said of the oldest.
+/// Maximum number of transactions tracked at once; beyond it, the oldest gets no verdict.
 const OPEN_MAX: usize = 100_000;
-/// Decisions that are remembered for what comes late.
+/// Maximum number of decisions remembered for late branches.
 const DONE_MAX: usize = 20_000;
-/// Rows of one branch that an alarm shows.
+/// Maximum rows of one branch that an alarm shows.
 const ROWS_MAX: usize = 8;
-/// Rounds after which a transaction of which only fences are known is given up.
+/// Rounds after which a transaction that is known only from fence rows is dropped.
 const ROUNDS_MAX: u64 = 3_600;
 
-/// The changes of a local transaction, as a sum: what became minus what was. Two that undo each other
-/// exactly have the sum 0, and hardly any others.
+/// A local transaction's changes as a checksum: after images minus before images. The sums of two
+/// exactly inverse transactions add up to 0; those of others almost never do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
-    /// Of the hashes of row images.
+    /// The wrapping sum of the row image hashes.
     pub sum: u128,
-    /// The first of them, as text.
+    /// The first few changes, as text.
     pub rows: Vec<String>,
-    /// Why they are not known.
+    /// Why the changes could not be read; `None` if they could.
     pub(crate) unread: Option<String>,
-    /// The tables that it is about, and what tells their definitions apart.
+    /// A hash of the column definitions of each changed table.
     pub(crate) shapes: BTreeMap<String, u64>,
 }
 
-/// What a local transaction does to a transaction over several shards.
+/// A commit protocol step that a local transaction performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Note {
-    /// A branch commits.
+    /// A branch committed locally.
     Prepared { xid: Xid, anchor: ShardId, branches: Vec<ShardId> },
-    /// A branch never will.
+    /// A branch was fenced and can never commit.
     Fenced { xid: Xid },
-    /// A branch is forgotten or undone.
+    /// A branch was forgotten or compensated.
     Removed { xid: Xid },
-    /// A branch that could not be undone goes as an operator has said.
+    /// An operator resolved a stuck branch.
     Resolved { xid: Xid },
-    /// The decision.
+    /// The decision was recorded.
     Decided { xid: Xid, decision: Decision, branches: Vec<ShardId> },
-    /// Somebody changed the decision.
+    /// The decision row was modified.
     Turned { xid: Xid },
 }
 
-/// A local transaction that has notes.
+/// A local transaction that performs at least one protocol step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Local {
     pub(crate) notes: Vec<Note>,
     pub changes: Changes,
 }
 
-/// What is said of a transaction, once.
+/// The audit result of a transaction; reported once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is on all its shards, or on none.
+    /// The transaction took effect on all its shards or on none.
     Agreed(Decision),
-    /// It is not.
+    /// The transaction was not atomic.
     Violation(Violation),
-    /// It was aborted, and an operator has said what stays of it.
+    /// The transaction was aborted, and an operator chose which changes remain.
     Resolved,
-    /// Its beginning was not read.
+    /// The transaction's start was not read.
     Unseen,
-    /// Some of its rows could not be read.
+    /// Some of the transaction's rows could not be read.
     Unread(String),
 }
 
-/// A transaction that is on some of its shards only, or was changed after its decision.
+/// A transaction that took effect on only some of its shards, or changed after its decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The transaction.
@@ -90,16 +90,16 @@ pub struct Violation {
     pub anchor: Option<ShardId>,
     /// The shards on which it has branches.
     pub branches: Vec<ShardId>,
-    /// What is wrong.
+    /// A description of the violation.
     pub reason: String,
-    /// The rows that it is about.
+    /// The affected rows.
     pub rows: Vec<String>,
 }
 
-/// Follows transactions. See the file's head.
+/// Tracks distributed transactions across binlogs until each has a verdict.
 #[derive(Debug, Default)]
 pub(crate) struct Auditor {
-    /// Rounds that have ended.
+    /// The number of completed rounds.
     rounds: u64,
     open: BTreeMap<Xid, Record>,
     done: BTreeMap<Xid, Decision>,
@@ -114,7 +114,7 @@ struct Record {
     branches: BTreeSet<ShardId>,
     decided: Option<(Decision, u64)>,
     parts: BTreeMap<ShardId, Part>,
-    /// A row of it was there before the reading began.
+    /// One of the transaction's rows existed before the audit started.
     began_earlier: bool,
     wrong: Option<String>,
 }
@@ -128,12 +128,12 @@ struct Part {
 }
 
 impl Auditor {
-    /// Transactions that nothing is said of yet.
+    /// The number of transactions that await a verdict.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
     }
 
-    /// A shard's next local transaction that has notes.
+    /// Records the next local transaction of a shard.
     pub(crate) fn observe(&mut self, shard: ShardId, local: &Local) {
         for note in &local.notes {
             self.note(shard, note, &local.changes);
@@ -158,7 +158,7 @@ impl Auditor {
             Note::Fenced { xid } => self.record(*xid).part(shard).fenced = true,
             Note::Removed { xid } => {
                 if !self.open.contains_key(xid) && self.done.contains_key(xid) {
-                    // A fence that is swept, or a branch of which all has been said.
+                    // A swept fence row, or a branch of a transaction that already has a verdict.
                     return;
                 }
                 let record = self.record(*xid);
@@ -179,11 +179,12 @@ impl Auditor {
                 record.branches.extend(branches.iter().copied());
                 match (record.anchor, record.decided) {
                     (_, Some((other, _))) if other != *decision => {
-                        record.wrong = Some("it was decided twice, and not the same".into());
+                        record.wrong = Some("the transaction has two conflicting decisions".into());
                     }
                     (Some(anchor), _) if anchor != shard => {
-                        record.wrong =
-                            Some(format!("it was decided on {shard}, not on its anchor"));
+                        record.wrong = Some(format!(
+                            "the decision was recorded on {shard} instead of the anchor"
+                        ));
                     }
                     _ => {}
                 }
@@ -191,7 +192,7 @@ impl Auditor {
                 record.decided.get_or_insert((*decision, round));
             }
             Note::Turned { xid } => {
-                self.record(*xid).wrong = Some("its decision was changed".into());
+                self.record(*xid).wrong = Some("the recorded decision was changed".into());
             }
         }
     }
@@ -205,7 +206,8 @@ impl Auditor {
         })
     }
 
-    /// All shards have been read to their ends as they were after the last round: what is said now.
+    /// Ends a round and returns the new verdicts. Every binlog must have been read at least to
+    /// where it ended when the previous round finished.
     pub(crate) fn round_ends(&mut self) -> Vec<(Xid, Verdict)> {
         let round = self.rounds;
         let judged = self.open.iter().filter_map(|(xid, record)| {
@@ -225,7 +227,7 @@ impl Auditor {
         verdicts
     }
 
-    /// How many were given up since the last call.
+    /// Returns the number of transactions dropped without a verdict since the last call.
     pub(crate) fn take_dropped(&mut self) -> usize {
         std::mem::take(&mut self.dropped)
     }
@@ -243,7 +245,7 @@ impl Auditor {
 }
 
 impl Changes {
-    /// A table of another definition than in `later`.
+    /// Finds a table whose definition differs in `later`.
     fn altered(&self, later: &Changes) -> Option<&String> {
         let other = |(table, shape): &(&String, &u64)| {
             later.shapes.get(*table).is_some_and(|now| now != *shape)
@@ -257,7 +259,7 @@ impl Record {
         self.parts.entry(shard).or_default()
     }
 
-    /// At the end of a round; None: more is to come.
+    /// Returns the verdict at the end of a round; `None` if more events are expected.
     fn verdict(&self, xid: Xid, round: u64) -> Option<Verdict> {
         let violation = |reason: String, rows: Vec<String>| {
             let branches = self.branches.iter().copied().collect();
@@ -280,7 +282,8 @@ impl Record {
                     _ if self.began_earlier => Some(Verdict::Unseen),
                     Some(_) if early => Some(Verdict::Unseen),
                     Some((shard, changes)) => {
-                        let reason = format!("its branch on {shard} went without a decision");
+                        let reason =
+                            format!("the branch on {shard} was removed without a decision");
                         Some(violation(reason, changes.rows.clone()))
                     }
                     None if !is_known && round > self.first_round + ROUNDS_MAX => {
@@ -306,7 +309,9 @@ impl Record {
             if prepared.is_none() {
                 whole = false;
                 if round > decided {
-                    let reason = format!("it is committed, and its branch on {branch} never was");
+                    let reason = format!(
+                        "the transaction committed, but its branch on {branch} was never prepared"
+                    );
                     return Some(if early {
                         Verdict::Unseen
                     } else {
@@ -315,13 +320,15 @@ impl Record {
                 }
             }
             if part.is_some_and(|part| part.fenced) {
-                let reason = format!("it is committed, and its branch on {branch} was fenced");
+                let reason =
+                    format!("the transaction committed, but its branch on {branch} was fenced");
                 return Some(violation(reason, Vec::new()));
             }
             match part.and_then(|part| part.removed.as_ref()) {
                 Some((changes, _)) if changes.sum != 0 => {
                     let reason = format!(
-                        "it is committed, and data on {branch} changed where its branch was forgotten"
+                        "the transaction committed, but data on {branch} changed when its branch \
+                         was forgotten"
                     );
                     return Some(violation(reason, changes.rows.clone()));
                 }
@@ -353,20 +360,22 @@ impl Record {
                     }
                     if prepared.sum.wrapping_add(removed.sum) != 0 {
                         if let Some(table) = prepared.altered(removed) {
-                            let unread = format!("{table} was altered before it was undone");
+                            let unread =
+                                format!("{table} was altered before the transaction was undone");
                             return Some(Verdict::Unread(unread));
                         }
                         let reason = format!(
-                            "it is aborted, and its branch on {branch} went without being undone"
+                            "the transaction aborted, but its branch on {branch} was removed \
+                             without being undone"
                         );
                         let rows = prepared.rows.iter().chain(&removed.rows).cloned();
                         return Some(violation(reason, rows.collect()));
                     }
                 }
-                // It is being undone, or is stuck.
+                // Compensation is in progress, or the branch is stuck.
                 (Some(_), None) => return None,
                 (None, _) if part.fenced => {}
-                // One that comes late is still read.
+                // Wait for a late branch to be read.
                 (None, _) if round <= decided + 1 => return None,
                 (None, _) => {}
             }

@@ -1,5 +1,5 @@
-//! Barriers of this proxy: who wants to open snapshots behind one asks for a turn, and all who came
-//! before it was asked for share it. What comes next is said by [`shardline_txn::barrier`].
+//! Drives this proxy's commit barriers. Reads that need to open snapshots under a barrier queue for
+//! a turn, and those queued before a barrier is requested share it. [`next`] decides each step.
 
 use crate::{
     Distributed, fault,
@@ -23,26 +23,26 @@ use std::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Who may wait for a turn at once in this proxy.
+/// Maximum number of reads that wait for a turn in this proxy.
 const QUEUE_MAX: usize = 4_096;
-/// Who may share one barrier: their snapshots are opened while it stands.
+/// Maximum number of reads that share a barrier; all open their snapshots while it is up.
 const SHARED_MAX: usize = 64;
-/// Between two questions whether all proxies follow.
+/// Backoff bounds for polling whether all proxies enforce the barrier.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// How long a turn is waited for.
+/// Timeout for getting a turn.
 pub const TURN_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Why a barrier was of no use: for people, and what may be tried again.
+/// Why a read got no barrier. The read may be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NoBarrier {
-    /// Too many wait for one already.
+    /// Too many reads are already waiting.
     Full,
-    /// Something is waited for in vain.
+    /// The wait failed; the text describes what blocked it.
     Hindered(String),
 }
 
-/// Those who wait, and whether somebody works for them.
+/// The reads that wait for a barrier, and whether a task is serving them.
 #[derive(Debug, Default)]
 pub(crate) struct Barriers(Mutex<Queue>);
 
@@ -50,38 +50,38 @@ pub(crate) struct Barriers(Mutex<Queue>);
 struct Queue {
     waiting: VecDeque<oneshot::Sender<Turn>>,
     served: bool,
-    /// What keeps the first of them waiting.
+    /// What is blocking the head of the queue.
     hindrance: String,
-    /// When a barrier was last ended since not all followed it.
+    /// The epoch at which a barrier was last ended because some proxy did not enforce it.
     in_vain: Epoch,
 }
 
-/// A barrier stands and holds up the commits of all proxies, or did so a moment ago.
+/// A turn under a barrier that blocks commits on all proxies, unless it has just been released.
 #[derive(Debug)]
 pub struct Turn {
-    /// When it may be ended at the latest.
+    /// The latest time at which the barrier starts to end.
     pub until: Instant,
     window: Arc<Window>,
     busy: mpsc::Sender<()>,
     verdict: watch::Receiver<Option<bool>>,
 }
 
-/// Whether what is opened now still counts.
+/// Tracks whether snapshots that are opened now are still in time.
 #[derive(Debug, Default)]
 struct Window {
     ending: Mutex<bool>,
 }
 
 impl Turn {
-    /// All that was to be opened is open: whether the barrier was there all the time. Cancel-safe.
+    /// Reports that all snapshots are open. Returns whether the barrier held. Cancel-safe.
     pub async fn opened(self) -> bool {
         let Turn { window, busy, mut verdict, .. } = self;
         let in_time = !*window.ending.lock();
-        // The last one lets it be ended.
+        // The barrier can end once the last sender is dropped.
         drop(busy);
         let ended = match verdict.wait_for(Option::is_some).await {
             Ok(ended) => *ended == Some(true),
-            // The proxy stops.
+            // The proxy is shutting down.
             Err(_) => false,
         };
         counts(in_time, ended, Rules::default())
@@ -89,9 +89,9 @@ impl Turn {
 }
 
 impl Distributed {
-    /// A turn behind a barrier that was asked for after this was called. The caller must hold no
-    /// catalog for long, and have at hand what it opens snapshots with: commits of all proxies
-    /// wait meanwhile. Cancel-safe; dropping the turn gives it up.
+    /// Waits for a turn under a barrier that is requested after this call. The caller must not hold
+    /// a catalog for long, and must already have its connections for the snapshots, because commits
+    /// on all proxies wait during the turn. Cancel-safe; dropping the turn releases it.
     pub async fn barrier_turn(self: &Arc<Self>) -> Result<Turn, NoBarrier> {
         let (sender, turn) = oneshot::channel();
         {
@@ -114,7 +114,7 @@ impl Distributed {
         }
     }
 
-    /// One barrier after the other, until nobody waits for one.
+    /// Runs one barrier after another until the queue is empty.
     async fn serve_turns(self: Arc<Self>) {
         loop {
             {
@@ -126,24 +126,24 @@ impl Distributed {
                 }
             }
             if self.stop.or(self.serve_turn()).await.is_none() {
-                // Those who wait are told by the loss of their senders.
+                // Dropping the senders notifies the waiters.
                 self.barriers.0.lock().waiting.clear();
                 return;
             }
         }
     }
 
-    /// One barrier for all who wait for it before it is asked for.
+    /// Runs one barrier for the reads that were queued before it is requested.
     async fn serve_turn(&self) {
         let Some((since, turns)) = self.raise_barrier().await else {
             tokio::time::sleep(PAUSE_MIN).await;
             return;
         };
-        // Faults here are crashes and pauses.
+        // The only faults injected here are crashes and pauses.
         let _ = fault::point("barrier.after_raise", ShardId(0)).await;
         let closed = tokio::time::timeout(CLOSE_WITHIN, self.closed(since)).await;
         if !matches!(closed, Ok(true)) {
-            // Their turn is still to come.
+            // These reads keep their place for the next barrier.
             self.put_back(turns);
             self.end_barrier(since).await;
             self.barriers.0.lock().in_vain = self.meta.catalog().epoch;
@@ -155,11 +155,11 @@ impl Distributed {
         let (tell, verdict) = watch::channel(None);
         for waiting in turns {
             let (window, busy, verdict) = (window.clone(), busy.clone(), verdict.clone());
-            // Who went away meanwhile drops it.
+            // If the read was cancelled, the turn is dropped.
             let _ = waiting.send(Turn { until, window, busy, verdict });
         }
         drop(busy);
-        // Nobody sends: it ends when all have dropped theirs.
+        // Nothing is ever sent: `recv` returns when all turns are dropped.
         let _ = tokio::time::timeout_at(until.into(), idle.recv()).await;
         *window.ending.lock() = true;
         let _ = fault::point("barrier.before_end", ShardId(0)).await;
@@ -167,15 +167,15 @@ impl Distributed {
         tokio::time::sleep(OWN_REST).await;
     }
 
-    /// Waits until none stands and all proxies follow the catalog, then asks for one: its epoch,
-    /// and who shares it. None: look again.
+    /// Requests a barrier once none is up and no proxy lags behind the catalog. Returns its epoch
+    /// and the reads that share it; `None` means try again.
     async fn raise_barrier(&self) -> Option<(Epoch, Vec<oneshot::Sender<Turn>>)> {
         let stood = self.meta.catalog().barrier.is_some();
         match self.wait_while(barrier).await {
             Ok(()) if stood => tokio::time::sleep(REST).await,
             Ok(()) => {}
             Err(HeldTooLong::Still | HeldTooLong::TooMany) => {
-                self.hindered("the barrier of another proxy, which does not end".to_owned());
+                self.hindered("another proxy's barrier has not ended".to_owned());
                 return None;
             }
         }
@@ -209,7 +209,7 @@ impl Distributed {
         }
     }
 
-    /// Until every proxy admits commits by the barrier: true; false when it was taken away.
+    /// Waits until every proxy enforces the barrier on commits. Returns false if it was released.
     async fn closed(&self, since: Epoch) -> bool {
         let mut pause = PAUSE_MIN;
         loop {
@@ -224,16 +224,16 @@ impl Distributed {
         }
     }
 
-    /// One look, and what follows from it; an error says what is waited for.
+    /// Reads the current state and decides the next step. An error describes what blocks progress.
     async fn look_at_barrier(&self, mine: Option<Epoch>) -> Result<Next, String> {
-        // Before the leases; see [`Observation`].
+        // The barrier must be read before the leases; see [`Observation`].
         let catalog = self.meta.catalog();
         let (epoch, standing) = (catalog.epoch, catalog.barrier);
         drop(catalog);
         let in_vain = self.barriers.0.lock().in_vain;
         let needed = mine.unwrap_or(epoch);
         let status = self.meta.cluster_status().await.map_err(|error| error.to_string())?;
-        // What is not confirmed may miss a lease that was given since.
+        // An unconfirmed status may lack a lease that was granted since.
         if !status.confirmed || status.epoch < needed {
             return Err("the metadata service has no confirmed leader".to_owned());
         }
@@ -250,13 +250,15 @@ impl Distributed {
         }
     }
 
-    /// Ends it; true when it was there until now.
+    /// Ends the barrier. Returns true only if it was still up.
     async fn end_barrier(&self, since: Epoch) -> bool {
         match self.meta.propose(Change::EndBarrier { since }).await {
             Ok(_) => true,
             Err(error) => {
-                tracing::debug!(%error, "a commit barrier was taken away, or cannot be ended");
-                self.hindered(format!("the barrier did not stay: {error}"));
+                tracing::debug!(%error, "a commit barrier was released early or cannot be ended");
+                self.hindered(format!(
+                    "the barrier was released early or could not be ended: {error}"
+                ));
                 false
             }
         }

@@ -1,7 +1,7 @@
-//! Finds what a branch changed in its shard's binlog: where to begin reading, and the reading.
+//! Finds a branch's changes in its shard's binlog.
 //!
-//! Clocks only say where to look first. When the transaction is not there, every file of the log is
-//! read, so it is found or it is not in the log any more.
+//! Clocks only choose where to search first. If the transaction is not there, every binlog file is
+//! read, so the search succeeds unless the transaction is no longer in the binlog.
 
 use crate::{
     anchor::number,
@@ -34,22 +34,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Positions that are remembered of a shard. Older ones get sparser.
+/// Maximum position samples per shard. Older samples are thinned out.
 const SAMPLES_MAX: usize = 256;
-/// The pause between two samples of a shard.
+/// Interval between samples of a shard.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
-/// How much earlier than the branch's own time the reading begins.
+/// The search starts this many microseconds before the branch's prepare time.
 const MARGIN_US: u64 = 2_000_000;
-/// How long one search may take, all files together.
+/// Timeout for one search across all files.
 const SEARCH_MAX: Duration = Duration::from_secs(600);
-/// Files whose age is looked at to begin with the likeliest.
+/// Maximum number of files whose creation time is read to pick the likeliest one.
 const AGES_MAX: usize = 64;
 /// The position of a file's first event.
 const FILE_START: u64 = 4;
-/// What a branch may have changed: more cannot be undone here.
+/// Size limits of a branch's changes; a larger branch cannot be compensated.
 const LIMITS: Limits = Limits { rows_max: 1_000_000, bytes_max: 256 << 20 };
 
-/// Where a log ended at a time of its server's clock, in microseconds.
+/// The end of a binlog at a time on its server's clock, in microseconds.
 #[derive(Clone, Debug)]
 struct Sample {
     clock_us: u64,
@@ -62,19 +62,19 @@ struct Samples {
     all: Vec<Sample>,
 }
 
-/// Why a branch's changes are not found.
+/// Why a branch's changes were not found.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SearchError {
-    /// It may be found later.
-    #[error("the binlog cannot be read now: {0}")]
+    /// A transient failure.
+    #[error("the binlog is temporarily unreadable: {0}")]
     Later(String),
-    /// It will not be found.
+    /// A permanent failure.
     #[error("{0}")]
     Never(String),
 }
 
 impl SearchError {
-    /// Whether it is no use to try again.
+    /// Whether retrying is pointless.
     pub(super) fn is_gone(&self) -> bool {
         matches!(self, SearchError::Never(_))
     }
@@ -86,19 +86,19 @@ impl From<ControlError> for SearchError {
     }
 }
 
-/// The logs of all shards.
+/// Searches the binlogs of all shards.
 pub(crate) struct Logs {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
     samples: Mutex<HashMap<ShardId, Samples>>,
 }
 
-/// How one reading of a stretch of the log ended.
+/// The result of reading one range of a binlog.
 enum Stretch {
     Found(Box<Transaction>),
-    /// All of it was read.
+    /// The range was read to its end without a match.
     Read,
-    /// The server does not have it.
+    /// The server does not have the range.
     Gone(String),
 }
 
@@ -107,7 +107,7 @@ impl Logs {
         Logs { control, pools, samples: Mutex::default() }
     }
 
-    /// Remembers where the log ends now, at most once a second.
+    /// Records the binlog's current end, at most once per second.
     pub(crate) async fn sample(&self, shard: ShardId) -> Result<(), ControlError> {
         {
             let mut samples = self.samples.lock();
@@ -118,7 +118,7 @@ impl Logs {
             samples.taken = Some(Instant::now());
         }
         let mut connection = self.control.connection(shard).await?;
-        // The time first: the sample must not be later than its position.
+        // Read the time first: a sample's time must not be later than its position.
         let packet = Packet::default()
             .then(
                 Part::Plain,
@@ -137,8 +137,8 @@ impl Logs {
         Ok(())
     }
 
-    /// The transaction that prepared the branch, with its changes outside of `_shardline`.
-    /// `prepared_us` is its own time by the server's clock, which a client may have set.
+    /// Finds the local transaction that prepared the branch, with its changes outside `_shardline`.
+    /// `prepared_us` is its prepare time on the server's clock, which a client may have overridden.
     pub(crate) async fn find(
         &self,
         shard: ShardId,
@@ -148,7 +148,7 @@ impl Logs {
         match tokio::time::timeout(SEARCH_MAX, self.search(shard, xid, prepared_us)).await {
             Ok(found) => found,
             Err(_) => Err(SearchError::Never(format!(
-                "its changes were not found in the binlog within {} s",
+                "the branch's changes were not found in the binlog within {} s",
                 SEARCH_MAX.as_secs()
             ))),
         }
@@ -164,9 +164,9 @@ impl Logs {
         if let Some(from) = hint {
             match self.read(shard, xid, &from, false).await {
                 Ok(Stretch::Found(found)) => return Ok(*found),
-                // Another server's position, perhaps, after a failover: the files tell.
+                // After a failover the position may be another server's, so search by file.
                 Ok(Stretch::Read | Stretch::Gone(_)) | Err(SearchError::Never(_)) => {
-                    tracing::debug!(%shard, %xid, ?from, "not found where it was expected");
+                    tracing::debug!(%shard, %xid, ?from, "branch not found at the expected binlog position");
                 }
                 Err(error @ SearchError::Later(_)) => return Err(error),
             }
@@ -182,12 +182,13 @@ impl Logs {
             }
         }
         Err(SearchError::Never(format!(
-            "its changes are not in the shard's binlog any more: was it purged?{trouble}"
+            "the branch's changes are no longer in the shard's binlog, which may have been \
+             purged{trouble}"
         )))
     }
 
-    /// All files of the log: the one that was begun last before the branch's time and those
-    /// behind it, then the older ones backwards.
+    /// Lists all binlog files in search order: the last one created before the prepare time, the
+    /// newer ones, and then the older ones in reverse.
     async fn files_by_likelihood(
         &self,
         shard: ShardId,
@@ -212,7 +213,7 @@ impl Logs {
         Ok(newer.iter().chain(older.iter().rev()).cloned().collect())
     }
 
-    /// When a file was begun, by its first event.
+    /// Returns a file's creation time from its format description event, in microseconds.
     async fn begun_us(&self, shard: ShardId, file: &str) -> Result<Option<u64>, SearchError> {
         let from = Position { file: file.to_owned(), offset: FILE_START };
         let mut stream = stream(&self.pools, shard, &from).await?;
@@ -231,7 +232,7 @@ impl Logs {
         }
     }
 
-    /// Reads from a position to the log's present end, or to the end of the file only.
+    /// Searches from a position to the end of the binlog, or of the file if `one_file`.
     async fn read(
         &self,
         shard: ShardId,
@@ -269,10 +270,13 @@ impl Logs {
 }
 
 fn unreadable(error: &CollectError) -> SearchError {
-    SearchError::Never(format!("its changes cannot be read from the binlog: {}", chain(error)))
+    SearchError::Never(format!(
+        "cannot read the branch's changes from the binlog: {}",
+        chain(error)
+    ))
 }
 
-/// Whether an inserted row of `_shardline.branch` is this transaction's.
+/// Whether an inserted `_shardline.branch` row is the PREPARED row of `xid`.
 fn is_branch(row: &Row, xid: Xid) -> bool {
     let Some([Some(Value::Bytes(name)), Some(state)]) = row.get(..2) else { return false };
     let state = match state {
@@ -280,7 +284,7 @@ fn is_branch(row: &Row, xid: Xid) -> bool {
         Value::Int(state) => *state as u64,
         _ => return false,
     };
-    // Zeros at the end are not logged.
+    // The binlog omits trailing zero bytes.
     let mut full = [0; 16];
     let Some(part) = full.get_mut(..name.len()) else { return false };
     part.copy_from_slice(name);
@@ -302,22 +306,23 @@ impl Samples {
         self.all.push(sample);
     }
 
-    /// The last position that was surely before this time, unless the clock was set.
+    /// Returns the last position that is certainly before `at_us`, unless the clock was changed.
     fn before(&self, at_us: u64) -> Option<Position> {
         let earlier = |sample: &&Sample| sample.clock_us + MARGIN_US <= at_us;
         self.all.iter().take_while(earlier).last().map(|sample| sample.end.clone())
     }
 }
 
-/// Where a shard's log ends now.
+/// Returns the current end of a shard's binlog.
 pub(super) async fn end_of_log(control: &Control, shard: ShardId) -> Result<Position, SearchError> {
     let mut connection = control.connection(shard).await?;
     let rows = connection.query(status_statement(connection.server_version())).await;
     connection.release();
-    position_of(&rows?).ok_or_else(|| SearchError::Later("the server has no binlog".to_owned()))
+    position_of(&rows?)
+        .ok_or_else(|| SearchError::Later("binary logging is disabled on the server".to_owned()))
 }
 
-/// From the answer to [`status_statement`].
+/// Parses the result of [`status_statement`].
 fn position_of(status: &TextResult) -> Option<Position> {
     let row = status.rows.first()?;
     let file = String::from_utf8(row.first()?.as_ref()?.to_vec()).ok()?;
@@ -325,7 +330,7 @@ fn position_of(status: &TextResult) -> Option<Position> {
     Some(Position { file, offset })
 }
 
-/// When a branch was prepared, by its own row: microseconds since 1970.
+/// Reads a branch's prepare time from its row, in microseconds since the Unix epoch.
 pub(super) async fn prepared_us(
     connection: &mut ControlConnection,
     xid: Xid,

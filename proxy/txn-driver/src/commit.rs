@@ -1,8 +1,8 @@
-//! One distributed commit: carries out what its [`Coordinator`] says, on the transaction's own
-//! connections and on control connections, and tells it what came of it.
+//! Drives one distributed commit: executes the [`Coordinator`]'s commands, on the transaction's own
+//! connections and on control connections, and reports the results to it.
 //!
-//! It runs as a task of its own, so that a client that goes away in the middle leaves nothing
-//! half done. Whatever it cannot finish is handed to the resolver.
+//! The commit runs as a separate task, so a client disconnect cannot leave it half done. Anything
+//! that it cannot finish is handed over to a resolver.
 
 use crate::{Distributed, fault, holders::Waited};
 use futures_util::{
@@ -29,48 +29,48 @@ use std::{
     time::Instant,
 };
 
-/// What a prepare or decide packet returns: no rows.
+/// Result limits for prepare and decide packets, which return no rows.
 const LIMITS: TextLimits = TextLimits { rows_max: 16, bytes_max: 64 << 10 };
 
 /// A shard that was written, with the connection that holds its transaction.
 pub struct Writer {
-    /// The connection.
+    /// The branch's backend connection.
     pub connection: PooledConnection,
-    /// What its branch locks until the decision.
+    /// The keys that the branch locks until the decision.
     pub locks: LockSet,
-    /// What it must find free.
+    /// The keys that no other transaction may have locked.
     pub check: LockCheck,
-    /// Whether its own transaction may see what was, so that only others can look.
+    /// The transaction may see an old snapshot, so the check must run on another connection.
     pub is_stale: bool,
 }
 
-/// A transaction that is to be committed on several shards.
+/// A transaction to commit on several shards.
 pub struct Commit {
-    /// Where the decision is made.
+    /// The shard that records the decision.
     pub anchor: Writer,
     /// The other written shards, at least one.
     pub branches: Vec<Writer>,
     /// Shards that were only read.
     pub readers: Vec<PooledConnection>,
-    /// Those of them where rows were locked, and what must be free there.
+    /// The read-only shards with locking reads, and the lock check for each.
     pub locked: Vec<(ShardId, LockCheck)>,
-    /// Under which its guards are on. Held to the end, by the resolver too where it is handed
-    /// over, so that no guard is lowered under it.
+    /// The catalog in which the transaction's guards are on. Held until the end, also by the
+    /// resolver after a handover, so that no guard is lowered during the commit.
     pub catalog: Arc<Catalog>,
 }
 
-/// What came of it.
+/// The result of a distributed commit.
 pub struct Committing {
-    /// What the client is told.
+    /// The outcome to report to the client.
     pub outcome: Outcome,
-    /// What the server said whose refusal ended it.
+    /// The error of the first server that refused to prepare.
     pub refusal: Option<String>,
-    /// The connections that are of further use.
+    /// The connections that are still usable.
     pub connections: Vec<PooledConnection>,
 }
 
-/// A connection in the middle of a transaction. Dropped, it is closed and not killed: killing
-/// one that waits for a replica would show what a failover loses.
+/// A connection with an open transaction. Dropping it closes the connection without KILL: killing
+/// one that waits for a semi-sync acknowledgement would expose data that a failover can lose.
 struct Own(Option<PooledConnection>);
 
 impl Own {
@@ -94,7 +94,7 @@ impl Drop for Own {
     }
 }
 
-/// What a running command comes back with.
+/// The result of an executed command.
 struct Report {
     event: Option<Event>,
     own: Option<(ShardId, Own)>,
@@ -107,7 +107,7 @@ impl Report {
     }
 }
 
-/// A commit under way.
+/// A commit in progress.
 struct Drive {
     distributed: Arc<Distributed>,
     machine: Coordinator,
@@ -116,27 +116,27 @@ struct Drive {
     branches: SmallVec<[ShardId; 4]>,
     locks: HashMap<ShardId, LockSet>,
     checks: HashMap<ShardId, LockCheck>,
-    /// Those that their packets look for; they do not where it was done from aside.
+    /// The checks to run inside each shard's packet; removed once run on a control connection.
     own_checks: HashMap<ShardId, LockCheck>,
     freed: HashMap<ShardId, Vec<Xid>>,
     waited: HashMap<ShardId, Waited>,
     own: HashMap<ShardId, Own>,
-    /// Own connections that are in use, and how to take them away.
+    /// Abort handles for the commands that are running on the transaction's own connections.
     busy: HashMap<ShardId, AbortHandle>,
     running: FuturesUnordered<BoxFuture<'static, Option<Report>>>,
     outcome: Option<Outcome>,
-    /// The first error by which a server refused its part.
+    /// The first error with which a server refused to prepare.
     refusal: Arc<OnceLock<String>>,
     catalog: Arc<Catalog>,
 }
 
 impl Distributed {
-    /// Commits a transaction on all its shards, or on none.
+    /// Commits a transaction atomically on all its shards.
     pub async fn commit(self: &Arc<Self>, xid: Xid, commit: Commit) -> Committing {
         let drive = Drive::new(self.clone(), xid, commit);
         match tokio::spawn(drive.run()).await {
             Ok(done) => done,
-            // The task was ended with the proxy; others resolve what it left.
+            // The task ended with the proxy; other proxies resolve what it left behind.
             Err(_) => {
                 let (outcome, connections) = (Outcome::Unknown, Vec::new());
                 Committing { outcome, refusal: None, connections }
@@ -160,8 +160,8 @@ impl Drive {
         {
             let shard = connection.shard();
             own.insert(shard, Own(Some(connection)));
-            // With its own locks: an INSERT that finds a row there would keep a lock on it, and with
-            // that be in the way of those who forget it.
+            // Also check the keys to be locked: an INSERT that hits an existing lock row keeps a
+            // row lock on it, which would block forgetting that row.
             let check = check.and(&its_locks);
             match is_stale {
                 true => aside.push(shard),
@@ -233,7 +233,7 @@ impl Drive {
         }
     }
 
-    /// Keeps what a command brought back.
+    /// Stores a finished command's connection and check results, and returns its event.
     fn take(&mut self, report: Report) -> Option<Event> {
         if let Some((shard, own)) = report.own {
             self.busy.remove(&shard);
@@ -244,7 +244,7 @@ impl Drive {
             self.waited.insert(shard, waited);
         }
         if let Some(Event::PrepareLocked(shard)) = report.event {
-            // Its own locks are another matter than its rows.
+            // A conflict on taking the locks may involve holders that the row check ignored.
             self.waited.remove(&shard);
         }
         report.event
@@ -254,7 +254,7 @@ impl Drive {
         Names { xid: self.machine.xid(), anchor: self.anchor, branches: &self.branches }
     }
 
-    /// Begins a command; its event comes from `running`.
+    /// Starts a command; its event is delivered through `running`.
     fn carry_out(&mut self, command: Command) {
         match command {
             Command::Check(shard) => self.ask(shard, Event::Checked),
@@ -269,7 +269,7 @@ impl Drive {
             Command::Decide => self.decide(),
             Command::Rollback(shard) => self.roll_back(shard),
             Command::InsertAborted => self.aside(|distributed, names| async move {
-                // A fault here is an answer that does not come.
+                // An injected fault here simulates a missing response.
                 let _ = fault::point("commit.insert_aborted", names.anchor).await;
                 Event::Abort(distributed.control.insert_aborted(names.of()).await)
             }),
@@ -289,7 +289,7 @@ impl Drive {
             }),
             Command::Answer(outcome) => self.outcome = Some(outcome),
             Command::Alarm(alarm) => self.alarm(alarm),
-            // The loop's own.
+            // Handled by the main loop.
             Command::WakeAt(_) | Command::Finish(_) => {}
         }
     }
@@ -313,7 +313,7 @@ impl Drive {
         }));
     }
 
-    /// What a shard's packet looks for.
+    /// The lock check to include in a shard's packet, if any.
     fn own_check(&self, shard: ShardId) -> Option<(&LockCheck, LockReads)> {
         let connection = self.own.get(&shard)?.0.as_ref()?;
         Some((self.own_checks.get(&shard)?, connection.lock_reads()))
@@ -362,7 +362,7 @@ impl Drive {
         });
     }
 
-    /// Runs something on a participant's own connection, which comes back with the event.
+    /// Runs `work` on a participant's own connection, which is returned with the event.
     fn on_own<F>(&mut self, shard: ShardId, work: impl FnOnce(Own) -> F)
     where
         F: Future<Output = (Event, Own)> + Send + 'static,
@@ -376,7 +376,7 @@ impl Drive {
         }));
     }
 
-    /// Rolls back, or closes the connection where that cannot be asked for.
+    /// Rolls back on a shard, or closes its connection if a command is still running there.
     fn roll_back(&mut self, shard: ShardId) {
         if let Some(busy) = self.busy.remove(&shard) {
             busy.abort();
@@ -386,7 +386,7 @@ impl Drive {
         self.running.push(Box::pin(async move {
             let rolled_back = own.run(&sql::roll_back()).await;
             let clean = matches!(rolled_back, Some(Ok(answer)) if answer.failed.is_none());
-            // Without an answer it is closed.
+            // If the rollback fails, dropping the connection closes it.
             clean.then(|| Report { event: None, own: Some((shard, own)), looked: None })
         }));
     }
@@ -408,10 +408,12 @@ impl Drive {
         let xid = self.machine.xid();
         match alarm {
             Alarm::CommittedByAnother => {
-                tracing::error!(%xid, "a transaction that was given up is committed on its anchor");
+                tracing::error!(%xid, "commit protocol violation: a transaction that was given up is committed on \
+                     its anchor");
             }
             Alarm::Stuck(shard) => {
-                tracing::error!(%xid, %shard, "a branch cannot be undone; it waits for an operator");
+                tracing::error!(%xid, %shard, "cannot undo a branch; an operator must resolve it with CALL \
+                     shardline.txn_resolve");
             }
         }
     }
@@ -447,7 +449,7 @@ impl Drive {
     }
 }
 
-/// [`Names`] for a task.
+/// An owned [`Names`] that can move into a task.
 struct OwnedNames {
     xid: Xid,
     anchor: ShardId,
@@ -460,7 +462,7 @@ impl OwnedNames {
     }
 }
 
-/// What the answer to a prepare packet means.
+/// Converts the response to a prepare packet to an event.
 fn prepared(shard: ShardId, answer: &PacketAnswer, refusal: &OnceLock<String>) -> Event {
     const DUPLICATE: u16 = crate::control::DUPLICATE;
     match &answer.failed {
@@ -473,21 +475,21 @@ fn prepared(shard: ShardId, answer: &PacketAnswer, refusal: &OnceLock<String>) -
         Some((Part::Commit, _)) => Event::PrepareFailed(shard, BranchFate::Unknown),
         Some((Part::Lock | Part::Decisive | Part::Plain | Part::Check, error)) => {
             tracing::debug!(%shard, %error, "a shard refused to prepare");
-            // The first one counts.
+            // Only the first error is kept.
             let _ = refusal.set(error.to_string());
             Event::PrepareFailed(shard, BranchFate::Uncommitted)
         }
     }
 }
 
-/// What the answer to a decide packet means.
+/// Converts the response to a decide packet to an event.
 fn decided(answer: &PacketAnswer) -> Event {
     match &answer.failed {
         None => Event::Decided,
         Some((Part::Check, error)) if error.code == OUT_OF_RANGE => Event::DecideLocked,
         Some((Part::Commit, _)) => Event::DecideFailed(DecideFailure::Unknown),
         Some((Part::Lock | Part::Decisive | Part::Plain | Part::Check, error)) => {
-            tracing::debug!(%error, "the anchor refused the decision");
+            tracing::debug!(%error, "the anchor refused the commit decision");
             Event::DecideFailed(DecideFailure::Uncommitted)
         }
     }

@@ -1,5 +1,5 @@
-//! Control connections: the proxy's own, with its configured account, for what must not go over
-//! a client's transaction. A few idle ones are kept for each shard.
+//! Control connections: the proxy's own, logged in with the configured account, for work that must
+//! run outside a client's transaction. A few idle ones are kept per shard.
 
 use crate::{fault::Fault, lock_waits::Looks};
 use parking_lot::Mutex;
@@ -13,31 +13,31 @@ use shardline_wire::ErrPacket;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Control connections to one shard at once.
+/// Maximum concurrent control connections per shard.
 const CONNECTIONS_MAX: usize = 32;
-/// Idle ones that are kept.
+/// Maximum idle control connections per shard.
 const IDLE_MAX: usize = 8;
-/// How long one statement or packet may take, with the wait for a connection.
+/// Timeout for getting a connection, and for one statement or packet.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(4);
-/// What a control query may return.
+/// Result limits for control queries.
 const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
 
-/// Why a control statement has no result.
+/// Why a control statement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// The server answered with an error.
+    /// The server returned an error.
     #[error("{0}")]
     Refused(ErrPacket),
-    /// There was no connection: nothing was sent.
+    /// No connection was available, so nothing was sent.
     #[error("{0}")]
     Unreachable(String),
-    /// The connection broke or the time was over: it may have been done.
+    /// The connection was lost or timed out; the statement may have run.
     #[error("{0}")]
     Lost(String),
 }
 
 impl ControlError {
-    /// The server's error number, if it said one.
+    /// The server's error number, if it returned an error.
     pub fn number(&self) -> Option<u16> {
         match self {
             ControlError::Refused(error) => Some(error.code),
@@ -46,7 +46,7 @@ impl ControlError {
     }
 }
 
-/// A step that failed on purpose counts as one that may have been done.
+/// An injected fault counts as a step that may have run.
 impl From<Fault> for ControlError {
     fn from(fault: Fault) -> Self {
         ControlError::Lost(fault.to_string())
@@ -58,29 +58,28 @@ impl From<Fault> for ControlError {
 pub struct Control {
     pub(super) pools: Arc<PoolSet>,
     shards: Mutex<HashMap<ShardId, Arc<Lane>>>,
-    /// Who was seen waiting for locks.
+    /// The most recently observed lock waits.
     pub(super) looks: Looks,
 }
 
-/// Those of one shard.
+/// The control connections of one shard.
 #[derive(Debug)]
 struct Lane {
-    /// With the server that they lead to.
+    /// Idle connections, each with its server's address.
     idle: Mutex<Vec<(String, BackendConnection)>>,
     places: Arc<Semaphore>,
 }
 
-/// Which connection will do.
+/// Whether an idle connection may be reused.
 #[derive(Clone, Copy)]
 enum Freshness {
-    /// One that is there.
+    /// Reuse an idle connection if there is one.
     Idle,
-    /// Only one that is opened now.
+    /// Always open a new connection.
     New,
 }
 
-/// One that is in use. Dropping it between two statements closes it;
-/// [`ControlConnection::release`] keeps it.
+/// A control connection in use. Dropping it closes it; [`ControlConnection::release`] keeps it.
 pub struct ControlConnection {
     connection: BackendConnection,
     address: String,
@@ -94,12 +93,12 @@ impl Control {
         Control { pools, shards: Mutex::default(), looks: Looks::default() }
     }
 
-    /// A connection to a shard's primary, in autocommit mode and READ COMMITTED.
+    /// Returns a connection to a shard's primary, in autocommit mode and READ COMMITTED.
     pub async fn connection(&self, shard: ShardId) -> Result<ControlConnection, ControlError> {
         self.opened(shard, Freshness::Idle).await
     }
 
-    /// The same, opened now: it comes to the server as a session's next connection would.
+    /// Always opens a new connection, which reaches the server as a session's next one would.
     pub async fn new_connection(&self, shard: ShardId) -> Result<ControlConnection, ControlError> {
         self.opened(shard, Freshness::New).await
     }
@@ -111,7 +110,9 @@ impl Control {
     ) -> Result<ControlConnection, ControlError> {
         match tokio::time::timeout(PATIENCE, self.open(shard, freshness)).await {
             Ok(opened) => opened,
-            Err(_) => Err(ControlError::Unreachable(format!("{shard} does not answer"))),
+            Err(_) => {
+                Err(ControlError::Unreachable(format!("timed out connecting to shard {shard}")))
+            }
         }
     }
 
@@ -122,7 +123,8 @@ impl Control {
     ) -> Result<ControlConnection, ControlError> {
         let lane = self.lane(shard);
         let place = lane.places.clone().acquire_owned().await;
-        let place = place.map_err(|_| ControlError::Unreachable("the proxy ends".into()))?;
+        let place =
+            place.map_err(|_| ControlError::Unreachable("the proxy is shutting down".into()))?;
         let unreachable = |error: BackendError| ControlError::Unreachable(chain(&error));
         let address = self.pools.address(shard).map_err(unreachable)?;
         if let Some(connection) = lane.take(&address, freshness) {
@@ -143,7 +145,7 @@ impl Control {
         self.shards.lock().entry(shard).or_insert_with(lane).clone()
     }
 
-    /// Runs one statement on a connection of its own and returns its rows.
+    /// Runs one statement on a control connection and returns its rows.
     pub async fn query(&self, shard: ShardId, sql: &str) -> Result<TextResult, ControlError> {
         let mut connection = self.connection(shard).await?;
         let rows = connection.query(sql).await;
@@ -151,7 +153,7 @@ impl Control {
         rows
     }
 
-    /// Runs one packet on a connection of its own.
+    /// Runs one packet on a control connection.
     pub async fn run(&self, shard: ShardId, packet: &Packet) -> Result<PacketAnswer, ControlError> {
         let mut connection = self.connection(shard).await?;
         let answer = connection.run(packet).await;
@@ -159,7 +161,7 @@ impl Control {
         answer
     }
 
-    /// Kills a connection of the shard. One that is gone already is no error.
+    /// Kills a connection on the shard. Succeeds if the connection is already gone.
     pub async fn kill(&self, shard: ShardId, thread: u64) -> Result<(), ControlError> {
         const NO_SUCH_THREAD: u16 = 1094;
         match self.query(shard, &format!("KILL CONNECTION {thread}")).await {
@@ -171,7 +173,7 @@ impl Control {
 }
 
 impl Lane {
-    /// An idle one to this server. Those to another, which the shard had before, are closed.
+    /// Takes an idle connection to `address`, and closes any to the shard's former servers.
     fn take(&self, address: &str, freshness: Freshness) -> Option<BackendConnection> {
         let mut idle = self.idle.lock();
         idle.retain(|(to, connection)| to == address && connection.is_quiet());
@@ -183,7 +185,7 @@ impl Lane {
 }
 
 impl ControlConnection {
-    /// Runs one statement and returns its rows, none when it has none.
+    /// Runs one statement and returns its rows, if any.
     pub async fn query(&mut self, sql: &str) -> Result<TextResult, ControlError> {
         let rows = self.connection.query_rows(sql.as_bytes(), LIMITS);
         let rows = tokio::time::timeout(PATIENCE, rows).await;
@@ -197,17 +199,17 @@ impl ControlConnection {
         self.done(answer)
     }
 
-    /// Whether a transaction is open, by the last answer that was no error.
+    /// Whether a transaction is open, according to the last successful response.
     pub fn in_transaction(&self) -> bool {
         self.connection.in_transaction()
     }
 
-    /// The server's own number of the connection.
+    /// The server's connection id.
     pub fn thread_id(&self) -> u32 {
         self.connection.thread_id()
     }
 
-    /// The server's version as it greets.
+    /// The server version from the handshake.
     pub fn server_version(&self) -> &str {
         self.connection.server_version()
     }
@@ -222,13 +224,13 @@ impl ControlConnection {
             Ok(Err(error)) => Err(ControlError::Lost(chain(&error))),
             Err(_) => {
                 self.connection.poison();
-                Err(ControlError::Lost(format!("no answer within {PATIENCE:?}")))
+                Err(ControlError::Lost(format!("no response within {PATIENCE:?}")))
             }
         }
     }
 
-    /// Keeps the connection for the next, if it is clean: no transaction, no answer owed.
-    /// Whoever changed its session settings drops it instead.
+    /// Keeps the connection for reuse if it has no open transaction or outstanding response. A
+    /// caller that changed its session settings must drop it instead.
     pub fn release(self) {
         let mut idle = self.lane.idle.lock();
         if self.connection.is_clean() && idle.len() < IDLE_MAX {
@@ -237,11 +239,11 @@ impl ControlConnection {
     }
 }
 
-/// The server's "Lock wait timeout exceeded".
+/// ER_LOCK_WAIT_TIMEOUT.
 pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// The server's "Deadlock found when trying to get lock".
+/// ER_LOCK_DEADLOCK.
 pub const DEADLOCK: u16 = 1213;
-/// The server's "Duplicate entry".
+/// ER_DUP_ENTRY.
 pub const DUPLICATE: u16 = 1062;
 
 impl WeightSource for ControlConnection {

@@ -1,12 +1,12 @@
-//! Deadlocks over several shards, which no server sees: each knows its own waits only. Pure: waits and
-//! transactions in, who is to end out. What asks servers and proxies is in [`watch`], and how proxies
-//! tell each other is in [`board`]; decision 0014 says why so.
+//! Detects cross-shard deadlocks, which no server can see because each knows only its own waits. No
+//! I/O: takes lock waits and transactions, and returns victims. [`watch`] collects the input, and
+//! proxies share it through the [`board`]. See `docs/internals/commit-protocol.md`.
 //!
-//! A node is a transaction over several shards, with all its backend connections, or a single
-//! connection of anybody else. A waiter needs all that it waits for, so a cycle is a deadlock. Waits on
-//! different shards are not read at one moment: a cycle counts when two looks one after the other show
-//! the same edges, the same local transactions and the same running statements, for then there was a
-//! moment between them at which all of it was so.
+//! A node of the wait-for graph is a multi-shard transaction with all its backend connections, or
+//! any other single connection. A waiter needs every lock it waits for, so a cycle is a deadlock.
+//! Shards are not sampled simultaneously, so a cycle counts only if two consecutive samples show
+//! the same edges, local transactions and running statements: then the whole cycle existed at one
+//! instant between them.
 
 pub(crate) mod board;
 pub mod watch;
@@ -18,26 +18,26 @@ use crate::{
 use shardline_model::id::{Incarnation, ShardId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A transaction of any proxy; each proxy numbers its own.
+/// A cluster-wide transaction id; each proxy numbers its own transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Name {
     pub incarnation: Incarnation,
     pub number: u64,
 }
 
-/// A transaction over several shards whose statement has been waiting for long.
+/// A multi-shard transaction whose statement has been waiting for a long time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Waiting {
     pub name: Name,
-    /// Tells the running statement from others of the transaction.
+    /// Distinguishes the running statement from the transaction's other statements.
     pub wait: u64,
-    /// When it began, on a clock that all of them are compared by, in microseconds.
+    /// The start time in microseconds, on a clock that all compared transactions share.
     pub(crate) begun_us: i64,
-    /// Its backend connections.
+    /// The transaction's backend connections.
     pub places: Places,
 }
 
-/// On this shard one waits for a lock of the other.
+/// A wait-for edge: on `shard`, `waiter` waits for a lock that `blocker` holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Edge {
     pub shard: ShardId,
@@ -45,14 +45,14 @@ pub(crate) struct Edge {
     pub(crate) blocker: Local,
 }
 
-/// Who is to end, while the named statement runs.
+/// A transaction to roll back, provided that the statement `wait` is still running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Victim {
     pub name: Name,
     pub wait: u64,
 }
 
-/// Where two of these transactions may meet: nowhere else can a cycle over several shards go.
+/// Returns the shards used by two or more of `waiting`; a cross-shard cycle spans only these.
 pub(crate) fn shards_to_ask(waiting: &[Waiting]) -> BTreeSet<ShardId> {
     let mut seen: BTreeMap<ShardId, BTreeSet<Name>> = BTreeMap::new();
     for transaction in waiting {
@@ -63,7 +63,7 @@ pub(crate) fn shards_to_ask(waiting: &[Waiting]) -> BTreeSet<ShardId> {
     seen.into_iter().filter(|(_, names)| names.len() > 1).map(|(shard, _)| shard).collect()
 }
 
-/// Finds deadlocks, with what it saw at the look before.
+/// Finds deadlocks by comparing each sample with the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct Detector {
     edges: BTreeSet<Edge>,
@@ -71,13 +71,13 @@ pub(crate) struct Detector {
 }
 
 impl Detector {
-    /// There was nothing to look at.
+    /// Discards the previous sample.
     pub(crate) fn forget(&mut self) {
         *self = Detector::default();
     }
 
-    /// The youngest of each cycle that was there at the last look too. Among transactions of the same
-    /// age the larger name is the younger one, so that whoever looks chooses the same.
+    /// Returns the youngest transaction of each cycle that the previous sample also had. On equal
+    /// ages the larger name is younger, so that all proxies choose the same victim.
     pub(crate) fn look(&mut self, waiting: &[Waiting], edges: &[Edge]) -> Vec<Victim> {
         let mut victims = Vec::new();
         let mut graph = Graph::new(waiting, edges);
@@ -104,9 +104,9 @@ impl Detector {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Node {
-    /// By its index.
+    /// A multi-shard transaction, by its index in `waiting`.
     Transaction(usize),
-    /// Somebody's connection.
+    /// Any other connection.
     Other(Place),
 }
 
@@ -122,7 +122,7 @@ struct Cycle {
 
 impl Graph {
     fn new(waiting: &[Waiting], edges: &[Edge]) -> Self {
-        // A connection that two claim belongs to one that told of it and then gave it up.
+        // If two transactions list a connection, one of the entries is stale; trust neither.
         let mut owners: BTreeMap<Place, Option<usize>> = BTreeMap::new();
         for (at, transaction) in waiting.iter().enumerate() {
             for place in &transaction.places {
@@ -149,8 +149,8 @@ impl Graph {
         Graph { follows, removed: BTreeSet::new() }
     }
 
-    /// A shortest cycle through a transaction. One through no other transaction is on one
-    /// shard, whose server ends it.
+    /// Finds a shortest cycle through a transaction. A cycle with no other multi-shard transaction
+    /// lies on one shard, whose server breaks it.
     fn cycle(&self, at: usize) -> Option<Cycle> {
         let start = Node::Transaction(at);
         let mut reached: BTreeMap<Node, (Node, Edge)> = BTreeMap::new();
@@ -174,7 +174,7 @@ impl Graph {
 }
 
 impl Cycle {
-    /// Back from its last node to its first.
+    /// Reconstructs a cycle by walking back from its last node.
     fn of(start: Node, last: Node, edge: Edge, reached: &BTreeMap<Node, (Node, Edge)>) -> Self {
         let (mut nodes, mut edges) = (vec![start], vec![edge]);
         let mut node = last;
@@ -194,7 +194,7 @@ impl Cycle {
         })
     }
 
-    /// None when it is on one shard only.
+    /// Returns the youngest transaction; `None` if the cycle lies on one shard.
     fn youngest(&self, waiting: &[Waiting]) -> Option<usize> {
         let shards: BTreeSet<_> = self.edges.iter().map(|edge| edge.shard).collect();
         if shards.len() < 2 {
@@ -208,7 +208,8 @@ impl Cycle {
 mod tests {
     use super::*;
 
-    /// Transaction `number` of proxy `number % 2`, begun at its number, with thread 10 * shard + number.
+    /// Transaction `number` of proxy `number % 2`, begun at `number`; threads: 100 * shard +
+    /// number.
     fn waiting(number: u64, shards: &[u32]) -> Waiting {
         let thread = |shard: u32| 100 * shard + u32::try_from(number).unwrap();
         Waiting {
@@ -222,7 +223,7 @@ mod tests {
         }
     }
 
-    /// On `shard`, the first waits for the second; numbers of transactions, or of strangers.
+    /// On `shard`, `waiter` waits for `blocker`; each is a transaction or another connection.
     fn edge(shard: u32, waiter: u32, blocker: u32) -> Edge {
         let local = |number| Local { thread: 100 * shard + number, transaction: u64::from(number) };
         Edge { shard: ShardId(shard), waiter: local(waiter), blocker: local(blocker) }
@@ -263,7 +264,7 @@ mod tests {
     #[test]
     fn a_cycle_may_go_over_transactions_on_one_shard() {
         let both = [waiting(1, &[1, 2]), waiting(2, &[1, 2])];
-        // 1 waits for a stranger, who waits for 2.
+        // 1 waits for an unrelated connection, which waits for 2.
         assert_eq!(victims(&both, &[edge(1, 1, 50), edge(1, 50, 2), edge(2, 2, 1)]), [2]);
     }
 
@@ -272,7 +273,7 @@ mod tests {
         let both = [waiting(1, &[1, 2]), waiting(2, &[1, 2])];
         assert!(victims(&both, &[edge(1, 2, 1)]).is_empty());
         assert!(victims(&both, &[edge(1, 2, 1), edge(2, 2, 1)]).is_empty());
-        // The same on one shard is for its server.
+        // A cycle on one shard is left to its server.
         assert!(victims(&both, &[edge(1, 2, 1), edge(1, 1, 2)]).is_empty());
         assert!(victims(&both, &[edge(1, 2, 50), edge(1, 50, 2)]).is_empty());
     }

@@ -1,5 +1,5 @@
-//! Tables as their shard describes them: what an undo is written from, and whether a table may be
-//! written by a transaction over several shards at all.
+//! Table definitions as a shard reports them. They are used to generate undo statements, and to
+//! check whether a distributed transaction may write a table at all.
 
 use crate::{
     control::{Control, ControlError},
@@ -26,22 +26,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Tables whose check is remembered.
+/// Maximum number of tables with a cached check result.
 const CHECKED_MAX: usize = 16_384;
-/// How long a check holds: what is done on a server behind the proxies' back has no epoch.
+/// Lifetime of a cached check: changes made directly on a server do not advance the epoch.
 const CHECK_AGE: Duration = Duration::from_secs(60);
 
-/// Engines that write their changes at once. The binlog has these outside the transaction.
+/// Nontransactional engines. The binlog records their changes outside the transaction.
 const NONTRANSACTIONAL: [&str; 7] =
     ["MyISAM", "MEMORY", "Aria", "MRG_MyISAM", "CSV", "ARCHIVE", "BLACKHOLE"];
 
-/// Definitions of tables, by database and name.
+/// Table definitions, keyed by database and table name.
 pub(super) type Definitions = BTreeMap<(String, String), TableDefinition>;
 
-/// A table of a shard.
 type OnShard = (ShardId, Arc<TableName>);
 
-/// Tables whose changes were found to be undoable.
+/// A cache of the tables that passed the compensation check.
 #[derive(Debug, Default)]
 pub struct Checked {
     tables: Mutex<HashMap<OnShard, Known>>,
@@ -57,13 +56,13 @@ struct Known {
 /// What it takes to compensate the changes of a table.
 #[derive(Clone, Debug)]
 enum Undo {
-    /// These other spaces must be locked too.
+    /// The branch must also lock these other lock spaces.
     Locking(Vec<LockSpace>),
-    /// Its engine has no transactions: its changes stay, as they do after ROLLBACK on one server.
+    /// The engine is nontransactional: changes remain, as after ROLLBACK on a single server.
     Nontransactional,
 }
 
-/// Why a definition cannot be had.
+/// Why a table definition is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DefinitionError {
     #[error(transparent)]
@@ -120,12 +119,12 @@ fn text_rows(result: TextResult) -> Vec<definition::TextRow> {
 }
 
 impl Checked {
-    /// Whether what a transaction over several shards changes in these tables of a shard can
-    /// be undone if it must be. Asked before anything of it commits. The answer has the spaces of the children of
-    /// broadcast tables, which it must lock too: a parent cannot be undone under a new child.
+    /// Checks, before any branch commits, that a distributed transaction's changes to these tables
+    /// can be compensated. Returns the lock spaces of the child tables of broadcast tables, which
+    /// the branch must also lock: a parent row cannot be undone once it has a new child.
     ///
     /// # Errors
-    /// The first table that cannot, why, and what to do; or the shard cannot be asked.
+    /// Names the first table that fails, the cause and a remedy; or the shard cannot be queried.
     pub async fn undoable(
         &self,
         control: &Control,
@@ -142,7 +141,7 @@ impl Checked {
         Ok(all)
     }
 
-    /// Whether a table is known to have an engine without transactions.
+    /// Whether a table is known to use a nontransactional engine.
     pub async fn is_nontransactional(
         &self,
         control: &Control,
@@ -198,7 +197,7 @@ async fn check(
     found.check().map_err(|error| refusal(&error))?;
     let own = space_of(catalog, database, table);
     let children = control.query(shard, &children_of(database, table)).await.map_err(lost)?;
-    // Of no other table all writers come here.
+    // Only for a broadcast table does every writer go through this check.
     let is_broadcast =
         catalog.table(database, table).is_some_and(|table| table.kind == TableKind::Broadcast);
     let mut spaces = Vec::new();
@@ -206,17 +205,17 @@ async fn check(
         let text = |place: usize| child.get(place).and_then(Option::as_deref).unwrap_or_default();
         let (constraint, child_database, child_table) = (text(0), text(1), text(2));
         let theirs = space_of(catalog, child_database, child_table);
-        // Writers in other databases may not look for locks.
+        // Writers in other databases might not run lock checks.
         if let Some(theirs) = theirs.filter(|_| is_broadcast && child_database == database) {
             spaces.push(theirs);
         } else if theirs != own || own.is_none() {
             return Err(TxnError::NotUndoable(
                 format!(
-                    "{database}.{table} is referenced by the foreign key {constraint} of \
-                     {child_database}.{child_table}, which is locked apart from it"
+                    "{database}.{table} is referenced by foreign key {constraint} of \
+                     {child_database}.{child_table}, which its locks do not cover"
                 ),
-                "Put both tables into one colocation group, drop the foreign key, or write \
-                 this table in transactions on one shard",
+                "Put both tables in one colocation group, drop the foreign key, or write this \
+                 table only in single-shard transactions",
             ));
         }
     }
@@ -234,7 +233,7 @@ fn children_of(database: &str, table: &str) -> String {
     )
 }
 
-/// What the table's lock keys are unique in; None for a table that the catalog does not have.
+/// Returns a table's lock space; `None` if the table is not in the catalog.
 fn space_of(catalog: &Catalog, database: &str, table: &str) -> Option<LockSpace> {
     let table = catalog.databases.get(database)?.tables.get(table)?;
     Some(match &table.kind {
@@ -245,23 +244,24 @@ fn space_of(catalog: &Catalog, database: &str, table: &str) -> Option<LockSpace>
 
 fn refusal(error: &UndoError) -> TxnError {
     let advice = match error {
-        UndoError::NoPrimaryKey { .. } => "Give it a primary key",
-        UndoError::Engine { .. } => "Convert it: ALTER TABLE ... ENGINE=InnoDB",
+        UndoError::NoPrimaryKey { .. } => "Add a primary key to the table",
+        UndoError::Engine { .. } => "Convert the table with ALTER TABLE ... ENGINE=InnoDB",
         UndoError::SystemVersioned { .. } => {
-            "Write it in transactions on one shard, or drop the versioning"
+            "Drop system versioning, or write the table only in single-shard transactions"
         }
         UndoError::Triggers { .. } => {
-            "Drop the triggers, or write the table in transactions on one shard"
+            "Drop the triggers, or write the table only in single-shard transactions"
         }
         UndoError::Cascades { .. } => {
-            "Make the foreign keys RESTRICT, or write the table in transactions on one shard"
+            "Change the foreign key actions to RESTRICT, or write the table only in single-shard \
+             transactions"
         }
         UndoError::UnsupportedType { .. }
         | UndoError::NoDefinition { .. }
         | UndoError::Altered { .. }
         | UndoError::PartialImage { .. }
         | UndoError::Value { .. }
-        | UndoError::TooLarge { .. } => "Write it in transactions on one shard",
+        | UndoError::TooLarge { .. } => "Write the table only in single-shard transactions",
     };
     TxnError::NotUndoable(error.to_string(), advice)
 }

@@ -1,34 +1,34 @@
-//! Named points where a test build crashes, pauses or fails: `SHARDLINE_FAULTS`, read once, as
-//! `shardline_base::FaultPlan` says. Each point is at a shard. Without the feature `fault-points` a
-//! point is nothing at all.
+//! Named fault injection points, at which a test build crashes, pauses or fails. `SHARDLINE_FAULTS`
+//! is read once, in the format of `shardline_base::FaultPlan`. Each point is tied to a shard.
+//! Without the `fault-points` feature, a point compiles to nothing.
 
 #![allow(dead_code, reason = "without the feature no point ever makes a fault")]
 
 use shardline_model::id::ShardId;
 
-/// A step failed on purpose. Without the feature there is no value of it.
+/// An injected failure. Uninhabited without the `fault-points` feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// At a point.
+    /// A failure at the named point.
     #[cfg(feature = "fault-points")]
-    #[error("a fault was asked for at {0}")]
+    #[error("injected fault at {0}")]
     At(&'static str),
 }
 
-/// A point of a shard.
+/// Marks a fault injection point for a shard.
 ///
 /// # Errors
-/// When the environment asks for one here.
+/// Never, without the `fault-points` feature.
 #[cfg(not(feature = "fault-points"))]
 #[inline(always)]
 pub async fn point(_name: &'static str, _shard: ShardId) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A point of a shard.
+/// Marks a fault injection point for a shard.
 ///
 /// # Errors
-/// When the environment asks for one here.
+/// `SHARDLINE_FAULTS` requests a failure here.
 #[cfg(feature = "fault-points")]
 pub async fn point(name: &'static str, shard: ShardId) -> Result<(), Fault> {
     use shardline_base::FaultPlan;

@@ -1,11 +1,10 @@
-//! Fences and sweeps one dead incarnation: carries out what [`shardline_txn::fencing`] and
-//! [`shardline_txn::sweep`] say, over control connections. Everything here may be done twice, and
-//! by two proxies at once.
+//! Fences and sweeps a dead incarnation by driving [`Fencing`] and [`Sweep`] over control
+//! connections. Every step is idempotent and may run on two proxies at once.
 //!
-//! The account is marked dead before its accounts are listed and locked, and a proxy makes an
-//! account before it reads whether it is dead: so either the account is found here, or its maker
-//! finds itself dead. A shard without the tables gets them, since the mark is what keeps a
-//! proxy off that goes on after a long pause.
+//! The incarnation is marked dead before its accounts are listed and locked, and a proxy creates
+//! its account before it reads the dead mark. So either fencing finds the account, or its creator
+//! finds itself dead. Missing `_shardline` tables are created first, because the mark is what stops
+//! a proxy that resumes after a long pause.
 
 use crate::{
     Distributed, account::account_name, anchor::number, control::ControlError, setup::SetupError,
@@ -26,27 +25,27 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// How long one attempt may take. The next begins with the shards as they are then.
+/// Timeout for one attempt. The next attempt uses the shards that exist then.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
-/// What a server says a thread is doing that waits for a replica's acknowledgement.
+/// Part of the process list state of a thread that waits for a semi-sync acknowledgement.
 const WAITING_FOR_REPLICA: &str = "semi-sync";
-/// Who is in the process list before the login is over.
+/// The process list's user for a connection that is still authenticating.
 const LOGGING_IN: &str = "unauthenticated user";
-/// The servers' numbers for a table and a database that are not there.
+/// ER_NO_SUCH_TABLE and ER_BAD_DB_ERROR.
 const NO_SUCH_TABLE: u16 = 1146;
 const UNKNOWN_DATABASE: u16 = 1049;
 
-/// Connections that were logging in when the account was locked: they may have passed already.
-/// Later ones are refused.
+/// Connections that were authenticating when the account was locked, and so may have passed the
+/// lock check already. Later logins are rejected.
 type LoggingIn = Arc<Mutex<HashMap<ShardId, BTreeSet<u64>>>>;
 
-/// Whether the tables are not there.
+/// Whether the error means that the `_shardline` tables do not exist.
 pub(super) fn has_no_tables(error: &ControlError) -> bool {
     matches!(error.number(), Some(NO_SUCH_TABLE | UNKNOWN_DATABASE))
 }
 
 impl Distributed {
-    /// One attempt to fence an incarnation on all shards; what hindered it, if anything did.
+    /// Makes one attempt to fence an incarnation on all shards. The error says what blocked it.
     pub(super) async fn fence(self: &Arc<Self>, incarnation: Incarnation) -> Result<(), String> {
         let hindrance = Arc::new(Mutex::new(String::new()));
         let driving = self.drive_fencing(incarnation, &hindrance);
@@ -63,7 +62,7 @@ impl Distributed {
     ) {
         let mut machine = Fencing::new(incarnation, self.meta.catalog().shard_ids());
         let mut commands = machine.step(Instant::now(), fencing::Event::Begin);
-        // Dropped with what is under way.
+        // Dropping the set cancels the steps in progress.
         let mut running = JoinSet::new();
         let logging_in = LoggingIn::default();
         let mut wake = None;
@@ -126,7 +125,7 @@ impl Distributed {
         }
     }
 
-    /// Kills the connections of the account; how many are left after it.
+    /// Kills the account's connections and returns how many remain.
     async fn kill_all(
         &self,
         shard: ShardId,
@@ -160,7 +159,7 @@ impl Distributed {
         let first = all.entry(shard).or_insert_with(|| logins().collect());
         first.retain(|id| logins().any(|login| login == *id));
         let own = || rows.iter().filter(|one| one.user == user);
-        // Killing one that waits for a replica would show what a failover loses.
+        // Killing a semi-sync waiter would expose data that a failover can lose.
         let to_kill = own().filter(|one| !one.state.contains(WAITING_FOR_REPLICA));
         let left = own().count() + first.len();
         Ok(Found {
@@ -169,14 +168,14 @@ impl Distributed {
         })
     }
 
-    /// One attempt to take away what is left of an incarnation that was fenced so long ago; true
-    /// when nothing is left.
+    /// Makes one attempt to remove the rows and accounts of an incarnation that was fenced
+    /// `fenced_for` ago. Returns true if none remain.
     pub(super) async fn sweep(&self, incarnation: Incarnation, fenced_for: Duration) -> bool {
         let fenced = Instant::now();
         let shards = self.meta.catalog().shard_ids();
         let mut machine =
             Sweep::new(incarnation, shards.iter().copied(), Some(fenced), Rules::default());
-        // The time of fencing is known by clocks of the day only, its distance from now is not.
+        // Fencing has only a wall-clock time, so simulate its age on the monotonic clock.
         let now = fenced + fenced_for;
         let mut commands = machine.step(now, sweep::Event::Begin);
         while let Some(command) = commands.pop() {
@@ -214,12 +213,14 @@ impl Distributed {
         true
     }
 
-    /// One number; 0 where there are no tables.
+    /// Runs a count query; returns 0 if the `_shardline` tables do not exist.
     pub(super) async fn count(&self, shard: ShardId, sql: &str) -> Result<u64, ControlError> {
         match self.control.query(shard, sql).await {
             Ok(result) => {
                 let count = result.rows.first().and_then(|row| number(row.first()?.as_ref()?));
-                count.ok_or_else(|| ControlError::Lost("a count is not a number".into()))
+                count.ok_or_else(|| {
+                    ControlError::Lost("a count query did not return a number".into())
+                })
             }
             Err(error) if has_no_tables(&error) => Ok(0),
             Err(error) => Err(error),
@@ -227,7 +228,7 @@ impl Distributed {
     }
 }
 
-/// What is done on a shard.
+/// A fencing step on one shard.
 #[derive(Clone, Copy)]
 enum Step {
     Lock,
@@ -235,7 +236,7 @@ enum Step {
     Mark,
 }
 
-/// Connections of an incarnation.
+/// An incarnation's connections on one shard.
 struct Found {
     to_kill: Vec<u64>,
     left: u32,

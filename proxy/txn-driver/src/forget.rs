@@ -1,5 +1,5 @@
-//! Drives the ledger of the incarnation: names for commits, and forgetting them in batches. It
-//! also remembers the newest committed ones, so that this proxy's own checks need not ask anchors.
+//! Drives the incarnation's ledger: allocates xids and forgets committed transactions in batches.
+//! Also caches the latest commits, so that this proxy's lock checks need not query their anchors.
 
 use crate::{
     control::{Control, ControlError},
@@ -22,10 +22,10 @@ use std::{
 };
 use tokio::{sync::Notify, task::JoinSet};
 
-/// Committed transactions that are remembered.
+/// Maximum number of cached committed xids.
 const REMEMBERED_MAX: usize = 65_536;
 
-/// The ledger of the present incarnation, and what it wants done.
+/// The current incarnation's ledger and its pending commands.
 pub struct Ledgers {
     control: Arc<Control>,
     state: Mutex<State>,
@@ -36,13 +36,13 @@ pub struct Ledgers {
 #[derive(Default)]
 struct State {
     ledger: Option<(Incarnation, Ledger)>,
-    /// Packets to be sent: one flight's at most, so no more than there are shards.
+    /// Packets to send. At most one batch is in flight, so there is at most one per shard.
     packets: Vec<(Incarnation, Forget)>,
-    /// When the ledger wants to know the time.
+    /// When the ledger next needs [`Event::Time`].
     wake: Option<Instant>,
 }
 
-/// A packet to be sent, and what its answer is about.
+/// A forget packet and its target shard.
 enum Forget {
     Branches(ShardId, Packet),
     Decisions(ShardId, Packet),
@@ -55,7 +55,7 @@ struct Remembered {
 }
 
 impl Ledgers {
-    /// No incarnation yet: nothing begins.
+    /// Starts without an incarnation, so no commit can begin yet.
     pub fn new(control: Arc<Control>) -> Self {
         Ledgers {
             control,
@@ -65,7 +65,7 @@ impl Ledgers {
         }
     }
 
-    /// Begins a new incarnation, or ends the last. What the old one has not forgotten, scans find.
+    /// Switches to a new incarnation, or to none. Scans find what the old one had not forgotten.
     pub(crate) fn set_incarnation(&self, incarnation: Option<Incarnation>) {
         let mut state = self.state.lock();
         if state.ledger.as_ref().map(|(current, _)| *current) == incarnation {
@@ -77,40 +77,40 @@ impl Ledgers {
         };
     }
 
-    /// The incarnation, while there is one.
+    /// The current incarnation, if any.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.state.lock().ledger.as_ref().map(|(incarnation, _)| *incarnation)
     }
 
-    /// The name of a commit that begins now; None when there is no incarnation, or too many of
-    /// its commits are undecided. Ends with [`Ledgers::committed`] or [`Ledgers::aborted`].
+    /// Allocates the xid of a new commit; `None` if there is no incarnation or too many commits are
+    /// in doubt. End it with [`Ledgers::committed`] or [`Ledgers::aborted`].
     pub fn begin(&self) -> Option<Xid> {
         self.state.lock().ledger.as_mut()?.1.begin()
     }
 
-    /// Its `gtx` row says COMMITTED.
+    /// Records that a transaction's `gtx` row says COMMITTED.
     pub fn committed(&self, committed: Committed) {
         let xid = committed.xid;
         self.remembered.lock().add(xid);
         self.step(xid.incarnation, Event::Committed(committed));
     }
 
-    /// Its `gtx` row says ABORTED, or nothing of it was committed anywhere.
+    /// Records that a transaction's `gtx` row says ABORTED, or that no branch committed.
     pub fn aborted(&self, xid: Xid) {
         self.step(xid.incarnation, Event::Aborted(xid));
     }
 
-    /// How a transaction was decided, if that is known here.
+    /// Returns a transaction's decision, if it is cached.
     pub(crate) fn decision(&self, xid: Xid) -> Option<Decision> {
         self.remembered.lock().known.contains(&xid).then_some(Decision::Committed)
     }
 
-    /// How many are undecided, and how many committed ones are to be forgotten.
+    /// Returns the numbers of in-doubt transactions and of committed ones not yet forgotten.
     pub(crate) fn sizes(&self) -> (usize, usize) {
         self.state.lock().ledger.as_ref().map_or((0, 0), |(_, ledger)| ledger.sizes())
     }
 
-    /// Events of an incarnation that is over concern nobody.
+    /// Steps the ledger. Events of an ended incarnation are ignored.
     fn step(&self, incarnation: Incarnation, event: Event) {
         let mut state = self.state.lock();
         let Some((_, ledger)) =
@@ -129,7 +129,7 @@ impl Ledgers {
                     Forget::Decisions(anchor, sql::forget_decisions(incarnation, &xids, below))
                 }
                 Command::WakeAt(at) => {
-                    // Asked for again with each commit: the earliest is soon enough.
+                    // Every commit requests a wake-up; only the earliest matters.
                     wanted = state.wake.is_none_or(|known| at < known);
                     state.wake = Some(state.wake.map_or(at, |known| known.min(at)));
                     continue;
@@ -143,7 +143,7 @@ impl Ledgers {
         }
     }
 
-    /// Carries out what the ledger wants, until shutdown.
+    /// Executes the ledger's commands until shutdown.
     pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
         let mut sent = JoinSet::new();
         loop {
@@ -184,7 +184,7 @@ impl Ledgers {
         let done = match self.send(name, shard, packet).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::debug!(%shard, %error, "cannot forget a batch yet");
+                tracing::debug!(%shard, %error, "cannot forget a batch of committed transactions yet");
                 false
             }
         };
@@ -206,7 +206,7 @@ impl Ledgers {
     }
 }
 
-/// Runs a packet that is one local transaction, to its end or not at all.
+/// Runs a packet that forms one local transaction, atomically.
 pub(super) async fn run_whole(
     control: &Control,
     shard: ShardId,
@@ -219,7 +219,7 @@ pub(super) async fn run_whole(
             connection.release();
             Ok(())
         }
-        // Without ROLLBACK: dropping the connection is that.
+        // No ROLLBACK is needed: dropping the connection rolls back.
         Some((_, error)) => Err(ControlError::Refused(error)),
     }
 }

@@ -1,5 +1,5 @@
-//! Moves guards along: looks at the catalog and the leases, and proposes what
-//! [`shardline_txn::guard`] says. Any number of proxies may do so at once.
+//! Drives guard transitions: reads the catalog and the leases, and proposes the change that
+//! [`next`] returns. Any number of proxies may do so concurrently.
 
 use crate::{Distributed, error::TxnError};
 use parking_lot::Mutex;
@@ -22,14 +22,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
+/// Polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What keeps a guard where it is, for people.
+/// A human-readable reason why a guard cannot advance.
 type Hindrance = String;
 
-/// Who is at raising which guard in this proxy. One of those who want it does the work, and the
-/// others see what comes of it.
+/// The guards that this proxy is raising. Per database, one waiting session does the work and the
+/// others observe the result.
 #[derive(Debug, Default)]
 pub(crate) struct Raising(Mutex<HashMap<String, Arc<Lane>>>);
 
@@ -40,7 +40,7 @@ struct Lane {
 }
 
 impl Raising {
-    /// There are no more lanes than databases whose guard somebody waits for.
+    /// Returns a database's entry, which exists only while a session waits for its guard.
     fn lane(&self, database: &str) -> Arc<Lane> {
         self.0.lock().entry(database.to_owned()).or_default().clone()
     }
@@ -55,14 +55,14 @@ impl Raising {
 }
 
 impl Distributed {
-    /// Returns when distributed writes may run on these databases: a catalog that is taken from
-    /// now on says so, until the guard is lowered again, so the caller looks at it once more.
+    /// Waits until distributed writes are allowed in these databases. Catalogs taken afterwards
+    /// allow them only until the guard is lowered again, so the caller must recheck.
     ///
-    /// The caller must not hold a catalog from before: this proxy acknowledges no epoch while
-    /// an older one is in use, so it would wait for itself. Cancel-safe.
+    /// The caller must not hold an older catalog: this proxy does not acknowledge an epoch while an
+    /// older one is in use, so the caller would wait for itself. Cancel-safe.
     ///
     /// # Errors
-    /// 1213 at the deadline, which is at most [`WANT_PATIENCE`] away, with what is waited for.
+    /// 1213, naming the blocker, at the deadline, which is capped at [`WANT_PATIENCE`] from now.
     pub async fn raise(&self, databases: &[&str], deadline: Instant) -> Result<(), TxnError> {
         let deadline = deadline.min(Instant::now() + WANT_PATIENCE);
         for database in databases {
@@ -83,7 +83,7 @@ impl Distributed {
         Ok(())
     }
 
-    /// Until it is on: true; false when there is no such database.
+    /// Advances a guard until it is on. Returns false if the database does not exist.
     async fn raise_one(&self, database: &str, lane: &Lane) -> bool {
         let _turn = lane.turn.lock().await;
         loop {
@@ -100,14 +100,14 @@ impl Distributed {
         }
     }
 
-    /// One look at a guard, and the change that follows from it.
+    /// Reads a guard's state and proposes the next transition, if there is one.
     pub(super) async fn move_guard(
         &self,
         database: &str,
         wanted: bool,
         idle: bool,
     ) -> Result<Next, Stuck> {
-        // Before the leases; see [`Observation`].
+        // The guard must be read before the leases; see [`Observation`].
         let guard = self.meta.catalog().guards.get(database).copied();
         let leases = self.leases(guard).await?;
         let mut seen = Observation {
@@ -135,7 +135,7 @@ impl Distributed {
         Ok(step)
     }
 
-    /// The leases, where the next step depends on them.
+    /// Fetches the leases if the next transition depends on them.
     async fn leases(&self, guard: Option<Guard>) -> Result<Leases, Stuck> {
         let Some(guard) = guard else { return Ok(Leases::default()) };
         match guard.state {
@@ -144,7 +144,7 @@ impl Distributed {
         }
         let status = self.meta.cluster_status().await;
         let status = status.map_err(|error| Stuck::Hindered(error.to_string()))?;
-        // What is not confirmed may miss a lease that was given after the guard changed.
+        // An unconfirmed status may lack a lease that was granted after the guard changed.
         if !status.confirmed || status.epoch < guard.since {
             return Err(Stuck::Hindered("the metadata service has no confirmed leader".into()));
         }
@@ -161,11 +161,11 @@ impl Distributed {
         let change = Change::SetGuard { database: database.to_owned(), from, to };
         match self.meta.propose(change).await {
             Ok(applied) => {
-                tracing::info!(database, %to, epoch = %applied.epoch, "a guard moved");
+                tracing::info!(database, %to, epoch = %applied.epoch, "guard state changed");
                 Ok(())
             }
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
-                // Somebody was faster: what they did is on its way here.
+                // The guard was changed concurrently; wait for that catalog to arrive.
                 let _ = tokio::time::timeout(PAUSE, epochs.changed()).await;
                 Ok(())
             }
@@ -176,29 +176,29 @@ impl Distributed {
         }
     }
 
-    /// Locks and undecided branches on all shards.
+    /// Counts the lock rows and prepared branches on all shards.
     async fn count_left(&self) -> Result<u64, Stuck> {
         let mut left = 0_u64;
         for shard in self.meta.catalog().shard_ids() {
             let counted = self.count(shard, &sql::count_left()).await;
             left = left.saturating_add(counted.map_err(|error| {
-                Stuck::Hindered(format!("shard {shard} does not tell its locks: {error}"))
+                Stuck::Hindered(format!("cannot count the lock rows on shard {shard}: {error}"))
             })?);
         }
         Ok(left)
     }
 }
 
-/// Why a guard does not move now.
+/// Why a guard cannot advance.
 #[derive(Debug)]
 pub(super) enum Stuck {
     /// The database is not in the catalog.
     NoDatabase,
-    /// Something is waited for.
+    /// The transition is blocked for this reason.
     Hindered(Hindrance),
 }
 
-/// What of a status the next step depends on.
+/// The parts of the cluster status that the next transition depends on.
 #[derive(Default)]
 pub(super) struct Leases {
     pub(super) holders: Vec<Holder>,
@@ -211,7 +211,7 @@ impl Leases {
         Self::by(status, |lease| lease.acknowledged)
     }
 
-    /// With the epochs by which proxies admit commits.
+    /// Uses the epoch by which each proxy admits commits, instead of its acknowledged epoch.
     pub(super) fn admitting(status: ClusterStatus) -> Self {
         Self::by(status, |lease| lease.admits_by)
     }
@@ -233,11 +233,13 @@ impl Leases {
         match lagging {
             Lagging::Proxy(proxy) => {
                 let address = self.addresses.get(&proxy).map(String::as_str).unwrap_or_default();
-                format!("proxy {proxy} at {address} has not acknowledged {since} yet")
+                format!(
+                    "proxy {proxy} at {address} has not acknowledged catalog version {since} yet"
+                )
             }
             Lagging::Incarnation(incarnation) => format!(
-                "incarnation {incarnation} of a proxy that is gone is not cut off from every \
-                 shard yet"
+                "a proxy that lost its lease (incarnation {incarnation}) is not yet fenced on \
+                 every shard"
             ),
         }
     }

@@ -1,6 +1,6 @@
-//! Waiting until the catalog no longer holds something up: commits behind a barrier, askers behind
-//! another's barrier. Whoever waits too long takes away what holds it up, by a change that is refused if
-//! that is another thing by now, and goes on when the catalog says so.
+//! Waits while the catalog blocks a commit, or a barrier request, behind a barrier. A waiter that
+//! times out releases the barrier with a compare-and-set, which fails if it is a different barrier
+//! by then, and continues once the catalog shows the release.
 
 use crate::Distributed;
 use shardline_meta_client::{ProposeError, RejectionKind};
@@ -11,45 +11,45 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Statements that may be held up at once. There are no more sessions than that in most
-/// configurations; beyond it a statement is refused at once.
+/// Maximum number of blocked statements; further ones fail at once. Most configurations allow no
+/// more sessions than this.
 const HELD_AT_ONCE: usize = 16_384;
-/// Between two looks when what holds up cannot be taken away.
+/// Retry interval while a block cannot be released.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// What the catalog holds statements up with.
+/// A catalog entry that blocks statements.
 #[derive(Debug)]
 pub struct Standing {
-    /// The epoch that made it: another one has another.
+    /// The epoch that created the entry, which identifies it uniquely.
     pub since: Epoch,
-    /// What takes it away.
+    /// The catalog change that releases the entry.
     pub release: Change,
 }
 
-/// The commit barrier, if one stands.
+/// Returns the commit barrier, if one is up.
 pub fn barrier(catalog: &Catalog) -> Option<Standing> {
     let since = catalog.barrier?.since;
     Some(Standing { since, release: Change::EndBarrier { since } })
 }
 
-/// Why somebody does not wait any longer.
+/// Why a wait failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldTooLong {
-    /// It could not be taken away, or there was always another one.
+    /// The block could not be released, or new ones kept replacing it.
     Still,
-    /// Too many wait.
+    /// Too many statements are waiting.
     TooMany,
 }
 
-/// Who waits.
+/// The statements that the catalog blocks.
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     waiting: AtomicUsize,
-    /// One of those who wait takes away what stands; the others see what comes of it.
+    /// Held by the one waiter that releases the block; the others observe the result.
     releasing: tokio::sync::Mutex<()>,
 }
 
-/// A place among those who wait.
+/// Counts a statement as waiting, until dropped.
 struct Place<'a>(&'a AtomicUsize);
 
 impl Holds {
@@ -67,8 +67,8 @@ impl Drop for Place<'_> {
 }
 
 impl Distributed {
-    /// Returns when the catalog does not say `standing` any more: one that is taken from now on may
-    /// say it again. The caller should not hold a catalog meanwhile. Cancel-safe.
+    /// Waits until `standing` finds no block in the catalog; a later catalog may have one again.
+    /// The caller should not hold a catalog meanwhile. Cancel-safe.
     pub async fn wait_while(
         &self,
         standing: impl Fn(&Catalog) -> Option<Standing>,
@@ -91,28 +91,30 @@ impl Distributed {
                     RETRY_PAUSE
                 }
             };
-            // Whatever ends it, the catalog is looked at again.
+            // The catalog is rechecked after a change and after a timeout alike.
             let _ = tokio::time::timeout(pause, epochs.changed()).await;
         }
     }
 
-    /// Takes away what stands, or waits a moment for somebody else who does.
+    /// Releases a block, unless another waiter is already doing so.
     async fn release(&self, standing: Standing) {
         let Ok(_turn) = self.holds.releasing.try_lock() else { return };
         let released = self.meta.propose(standing.release);
         match tokio::time::timeout(RELEASE_LIMIT, released).await {
             Ok(Ok(_)) => {
-                tracing::warn!(since = %standing.since, "what held up statements was taken away");
+                tracing::warn!(since = %standing.since, "released a commit barrier that blocked statements for too long");
             }
-            // Somebody was faster.
+            // The block was already released.
             Ok(Err(ProposeError::Rejected(why))) if why.kind == RejectionKind::Moved => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "what holds up statements cannot be taken away");
+                tracing::warn!(%error, "cannot release a commit barrier that is blocking statements");
             }
-            Err(_) => tracing::warn!("taking away what holds up statements takes long"),
+            Err(_) => {
+                tracing::warn!("timed out releasing a commit barrier that is blocking statements")
+            }
         }
     }
 }
 
-/// For taking it away, before one looks again.
+/// Timeout for a release, after which the catalog is rechecked.
 const RELEASE_LIMIT: Duration = Duration::from_secs(1);

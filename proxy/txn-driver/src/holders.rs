@@ -1,5 +1,5 @@
-//! Whose locks a write meets, and whether they still count: a committed transaction's locks are
-//! free although they are there until it is forgotten.
+//! Finds the holders of the locks that conflict with a write. A committed transaction's lock rows
+//! remain until it is forgotten, but count as free.
 
 use crate::{Distributed, anchor::holder_of};
 use shardline_model::id::ShardId;
@@ -12,17 +12,17 @@ use shardline_txn::{
 };
 use std::collections::BTreeSet;
 
-/// Whose locks were met on a shard.
+/// The holders of the conflicting locks on a shard.
 #[derive(Debug)]
 pub struct Met {
-    /// What they have come to, all in all.
+    /// Whether any of the locks is still held.
     pub holders: Holders,
-    /// Those that are committed: a prepare takes their locks over.
+    /// The holders that have committed; a prepare takes over their locks.
     pub(crate) freed: Vec<Xid>,
 }
 
-/// Whose locks somebody waits for who holds its row locks already: those that its first look met. Who
-/// locks something later has not written the same rows, since it wrote its own before it locked them.
+/// The holders that a writer, which already has its row locks, waits for: those found by its first
+/// check. A later holder did not write the same rows, since writes precede their lock rows.
 #[derive(Debug, Default)]
 pub struct Waited(Option<BTreeSet<Xid>>);
 
@@ -33,8 +33,8 @@ impl Waited {
 }
 
 impl Distributed {
-    /// Whose locks `check` meets on the shard, besides `own`. All looks after one that `waited` has
-    /// seen must be under the same row locks.
+    /// Finds the holders, other than `own`, of locks that conflict with `check` on a shard. All
+    /// calls that share `waited` must run while the writer holds the same row locks.
     pub async fn holders(
         &self,
         shard: ShardId,
@@ -46,11 +46,11 @@ impl Distributed {
         let rows = match self.control.query(shard, &sql::check_from_aside(check)).await {
             Ok(result) => result.rows,
             Err(error) => {
-                tracing::debug!(%shard, %error, "cannot look for locks");
+                tracing::debug!(%shard, %error, "cannot check for conflicting locks");
                 return met;
             }
         };
-        // There may be more.
+        // The result may be truncated.
         if rows.len() >= HOLDERS_MAX {
             return met;
         }
@@ -64,7 +64,7 @@ impl Distributed {
                 (Some(Decision::Committed), _) => met.freed.push(xid),
                 (Some(Decision::Aborted) | None, _) if !waited.counts(xid) => {}
                 (Some(Decision::Aborted) | None, Some(anchor)) => asked.push((xid, anchor)),
-                // Locks go with the branch row: look again.
+                // Lock rows are deleted together with the branch row, so check again.
                 (Some(Decision::Aborted) | None, None) => drop(left.insert(xid)),
             }
         }

@@ -1,6 +1,6 @@
-//! The janitor: cuts off proxies that are gone, takes away what is left of them, and moves
-//! guards that nobody waits for. Every proxy runs one; the one with the smallest id acts. Two at
-//! once do no harm.
+//! The janitor: fences dead proxies, sweeps what they left behind, and advances guards that no
+//! session is waiting for. Every proxy runs one, but only the proxy with the smallest id acts. It
+//! is safe for two to act at once.
 
 use crate::{Distributed, fence::has_no_tables, telemetry::ClusterGauges};
 use bytes::Bytes;
@@ -18,18 +18,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks at the metadata service.
+/// Interval between polls of the metadata service.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long one look, or one guard's step, may take.
+/// Timeout for one poll or one guard transition.
 const LOOK_LIMIT: Duration = Duration::from_secs(5);
-/// Incarnations that are fenced or swept at once.
+/// Maximum number of incarnations that are fenced or swept at once.
 const AT_ONCE: usize = 4;
-/// Between two attempts to sweep an incarnation.
+/// Interval between attempts to sweep an incarnation.
 const SWEEP_PAUSE: Duration = Duration::from_secs(60);
-/// Between two looks whether there were distributed commits.
+/// Interval between checks for distributed commit activity.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// Runs until told to stop.
+/// Runs the janitor until shutdown.
 pub async fn run(
     distributed: Arc<Distributed>,
     lease: impl Fn() -> Option<Arc<ProxyLease>>,
@@ -67,15 +67,15 @@ pub async fn run(
 struct Janitor {
     distributed: Arc<Distributed>,
     tasks: Tasks,
-    /// Incarnations that are worked on.
+    /// The incarnations that are being fenced or swept.
     busy: Arc<Mutex<BTreeSet<Incarnation>>>,
-    /// When each was tried last, and how often: those that wait longest come first.
+    /// Each incarnation's last attempt and attempt count. The least recently tried goes first.
     attempts: BTreeMap<Incarnation, (Instant, u32)>,
     idleness: Idleness,
     gauges: ClusterGauges,
 }
 
-/// What is to be done with an incarnation.
+/// The cleanup that an incarnation needs.
 #[derive(Clone, Copy)]
 enum Work {
     Fence,
@@ -87,7 +87,7 @@ impl Janitor {
         match tokio::time::timeout(LOOK_LIMIT, self.distributed.meta.cluster_status()).await {
             Ok(Ok(status)) => Some(status),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "the janitor cannot look");
+                tracing::debug!(%error, "janitor cannot read the cluster status");
                 None
             }
             Err(_) => None,
@@ -153,11 +153,11 @@ impl Janitor {
         self.attempts.get(&incarnation).is_none_or(|(at, _)| now >= *at + pause)
     }
 
-    /// Guards whose proxies have gone in the middle, and idle ones.
+    /// Advances guards that were left in mid-transition, and lowers idle ones.
     async fn move_guards(&mut self) {
         let catalog = self.distributed.meta.catalog();
         let guards = catalog.guards.clone();
-        // It would keep this proxy from acknowledging what comes next.
+        // Holding the catalog would keep this proxy from acknowledging later epochs.
         drop(catalog);
         if guards.is_empty() {
             return;
@@ -173,15 +173,15 @@ impl Janitor {
                 let step = self.distributed.move_guard(&database, false, idle);
                 match tokio::time::timeout(LOOK_LIMIT, step).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(stuck)) => tracing::debug!(database, ?stuck, "a guard does not move"),
-                    Err(_) => tracing::debug!(database, "a guard's step takes long"),
+                    Ok(Err(stuck)) => tracing::debug!(database, ?stuck, "cannot advance a guard"),
+                    Err(_) => tracing::debug!(database, "timed out advancing a guard"),
                 }
             }
         }
     }
 }
 
-/// What an incarnation in this state needs.
+/// Returns the cleanup that an incarnation in this state needs, if any.
 fn work(state: IncarnationState, now_unix_s: u64) -> Option<Work> {
     match state {
         IncarnationState::Live(_) => None,
@@ -193,7 +193,7 @@ fn work(state: IncarnationState, now_unix_s: u64) -> Option<Work> {
     }
 }
 
-/// Says that an incarnation is not worked on any more, however the work ended.
+/// Removes an incarnation from the busy set on drop, however the work ends.
 struct Busy {
     busy: Arc<Mutex<BTreeSet<Incarnation>>>,
     incarnation: Incarnation,
@@ -209,31 +209,35 @@ async fn fence(distributed: &Arc<Distributed>, incarnation: Incarnation, tried: 
     match distributed.fence(incarnation).await {
         Ok(()) => match distributed.meta.mark_fenced(incarnation, unix_s()).await {
             Ok(()) => tracing::info!(%incarnation, "fenced"),
-            Err(error) => tracing::warn!(%incarnation, %error, "fenced, and not marked so yet"),
+            Err(error) => {
+                tracing::warn!(%incarnation, %error, "incarnation is fenced, but the metadata service has not recorded it yet")
+            }
         },
-        // Not at every attempt: a shard may be away for hours.
+        // Do not warn on every attempt: a shard may be down for hours.
         Err(hindrance) if (tried + 1).is_power_of_two() => {
-            tracing::warn!(%incarnation, hindrance, "a proxy that is gone cannot be fenced yet");
+            tracing::warn!(%incarnation, hindrance, "cannot yet fence a proxy that lost its lease");
         }
-        Err(hindrance) => tracing::debug!(%incarnation, hindrance, "not fenced yet"),
+        Err(hindrance) => tracing::debug!(%incarnation, hindrance, "incarnation is not fenced yet"),
     }
 }
 
 async fn sweep(distributed: &Distributed, incarnation: Incarnation, fenced_for: Duration) {
     if !distributed.sweep(incarnation, fenced_for).await {
-        tracing::debug!(%incarnation, "not swept yet");
+        tracing::debug!(%incarnation, "incarnation is not swept yet");
         return;
     }
     match distributed.meta.mark_swept(incarnation).await {
         Ok(()) => tracing::info!(%incarnation, "swept"),
-        Err(error) => tracing::warn!(%incarnation, %error, "swept, and not marked so yet"),
+        Err(error) => {
+            tracing::warn!(%incarnation, %error, "incarnation is swept, but the metadata service has not recorded it yet")
+        }
     }
 }
 
-/// What one shard shows of distributed commits: a row of numbers that each commit changes.
+/// A shard's activity fingerprint: a row of counters that distributed commits change.
 type Trace = Vec<Vec<Option<Bytes>>>;
 
-/// For how long there was no distributed commit, and no change of a guard, as seen from here.
+/// Tracks how long this proxy has observed no distributed commit and no guard change.
 #[derive(Debug, Default)]
 struct Idleness {
     looked: Option<Instant>,
@@ -264,7 +268,7 @@ impl Idleness {
         guards: &BTreeMap<String, Guard>,
         traces: BTreeMap<ShardId, Trace>,
     ) -> bool {
-        // Lowering itself is no use of a guard.
+        // Lowering a guard does not count as activity.
         let moved = guards.iter().any(|(database, guard)| {
             guard.state != GuardState::Lowering && self.guards.get(database) != Some(guard)
         });
@@ -277,7 +281,7 @@ impl Idleness {
     }
 }
 
-/// Of all shards; None when one does not answer.
+/// Reads the fingerprints of all shards; `None` if a shard does not respond.
 async fn traces(distributed: &Distributed) -> Option<BTreeMap<ShardId, Trace>> {
     const TRACE: &str = "SELECT (SELECT COALESCE(SUM(below), 0) FROM _shardline.forgotten), \
                          (SELECT COUNT(*) FROM _shardline.gtx)";
@@ -287,7 +291,7 @@ async fn traces(distributed: &Distributed) -> Option<BTreeMap<ShardId, Trace>> {
             Ok(result) => result.rows,
             Err(error) if has_no_tables(&error) => Trace::new(),
             Err(error) => {
-                tracing::debug!(%shard, %error, "cannot see whether there were commits");
+                tracing::debug!(%shard, %error, "cannot check for distributed commit activity");
                 return None;
             }
         };
@@ -307,7 +311,7 @@ mod tests {
         assert!(matches!(work(IncarnationState::Ended, 5), Some(Work::Fence)));
         let fenced = IncarnationState::Fenced { at_unix_s: 100 };
         let kept = OUTCOMES_KEPT.as_secs();
-        // A clock that went back makes it wait.
+        // If the clock goes backwards, the sweep waits.
         for now in [0, 100, 99 + kept] {
             assert!(work(fenced, now).is_none());
         }

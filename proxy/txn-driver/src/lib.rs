@@ -1,5 +1,5 @@
-//! Distributed transactions: what drives the machines of [`shardline_txn`] on real servers. Modules in
-//! reading order.
+//! The driver of the commit protocol: runs the state machines of [`shardline_txn`] against real
+//! servers. Modules are listed in reading order.
 
 pub mod control;
 pub(crate) mod lock_waits;
@@ -74,33 +74,33 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// How often a commit looks whether its incarnation is over.
+/// How often a commit checks whether its incarnation has ended.
 const FENCED_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the proxy does for distributed transactions beside its sessions.
+/// The proxy-wide state and services for distributed transactions.
 pub struct Distributed {
     /// The metadata service.
     pub meta: Arc<MetaClient>,
     /// The proxy's own connections to the shards.
     pub control: Arc<Control>,
-    /// What must be on a shard before it is written.
+    /// Sets up each shard before it is written.
     pub setup: Arc<Setup>,
-    /// Guards that sessions wait for.
+    /// Guards that sessions are waiting for.
     raising: Raising,
-    /// Who is held up by the catalog.
+    /// Statements that the catalog blocks.
     holds: Holds,
-    /// Who waits for a commit barrier.
+    /// Reads that wait for a commit barrier.
     barriers: Barriers,
-    /// Names of commits, and forgetting them.
+    /// Allocates xids and forgets committed transactions.
     pub ledgers: Arc<Ledgers>,
-    /// What is left by others, and what cannot be undone.
+    /// Resolves abandoned transactions and tracks stuck branches.
     pub recovery: Arc<Recovery>,
-    /// Where work goes on that outlives a session.
+    /// The runtime for work that outlives a session.
     background: Handle,
     stop: Shutdown,
-    /// Whether this proxy is the one that acts for the cluster.
+    /// Whether this proxy's janitor is the active one.
     acts: AtomicBool,
-    /// What the auditor found.
+    /// The auditor's results.
     pub findings: Findings,
 }
 
@@ -130,13 +130,12 @@ impl Distributed {
         }
     }
 
-    /// Whether this proxy is the one that acts for the cluster, by its janitor's last look. For a
-    /// moment two may be.
+    /// Whether this proxy's janitor was the active one at its last poll. Two may briefly both be.
     pub(crate) fn acts(&self) -> bool {
         self.acts.load(Ordering::Relaxed)
     }
 
-    /// What runs beside the sessions until shutdown: scans and resolvers, and forgetting.
+    /// Returns the background tasks, which run until shutdown: recovery and forgetting.
     pub fn background(
         &self,
         stop: Shutdown,
@@ -144,7 +143,7 @@ impl Distributed {
         (self.recovery.clone().run(stop.clone()), self.ledgers.clone().run(stop))
     }
 
-    /// A lease was taken: to be called before a statement runs under it.
+    /// Starts an incarnation. Call it before any statement runs under a new lease.
     ///
     /// # Errors
     /// As [`Setup::begin`].
@@ -154,29 +153,29 @@ impl Distributed {
         Ok(())
     }
 
-    /// The lease is over.
+    /// Ends the incarnation after its lease has ended.
     pub fn end(&self) {
         self.setup.end();
         self.ledgers.set_incarnation(None);
     }
 
-    /// Sets all shards up, before somebody waits for it.
+    /// Sets up all shards ahead of their first use.
     pub async fn warm(&self) {
         let shards: Vec<_> = self.meta.catalog().shards.keys().copied().collect();
         self.setup.warm(shards).await;
     }
 
-    /// Whether a shard may take part in a transaction over several shards.
+    /// Checks whether a shard may take part in distributed transactions.
     pub async fn readiness(&self, shard: ShardId) -> Readiness {
         let catalog = self.meta.catalog();
         let replicas = catalog.shards.get(&shard).is_some_and(|found| !found.replicas.is_empty());
         self.setup.readiness(shard, replicas).await
     }
 
-    /// Whether what a branch on this shard changes in these tables can be undone, and which spaces it must lock for that.
+    /// Checks that a branch's changes to `tables` can be undone. Returns the extra spaces to lock.
     ///
     /// # Errors
-    /// The first table that cannot, why, and what to do; or the shard cannot be asked.
+    /// Names the first table that fails, the cause and a remedy; or the shard cannot be queried.
     pub async fn undoable(
         &self,
         catalog: &Catalog,
@@ -187,7 +186,7 @@ impl Distributed {
         checked.undoable(&self.control, catalog, shard, tables).await
     }
 
-    /// Whether a table is known to have an engine without transactions.
+    /// Whether a table is known to use a nontransactional engine.
     pub async fn is_nontransactional(
         &self,
         catalog: &Catalog,
@@ -201,8 +200,8 @@ impl Distributed {
             .await
     }
 
-    /// Takes over a commit whose coordinator has given up waiting; `thread` is the backend
-    /// connection that had the anchor's transaction. The catalog is held to the end of it.
+    /// Starts a resolver for a commit that its coordinator could not finish, and holds `catalog`
+    /// until it ends. `thread` is the backend connection that had the anchor's transaction.
     pub(crate) fn hand_over(&self, committed: Committed, thread: u64, catalog: Arc<Catalog>) {
         let resolving = self.recovery.clone().resolve_now(committed, thread, self.stop.clone());
         self.background.spawn(async move {
@@ -211,7 +210,7 @@ impl Distributed {
         });
     }
 
-    /// Returns when the incarnation is over.
+    /// Waits until the incarnation has ended.
     pub(crate) async fn fenced(&self, incarnation: Incarnation) {
         while self.ledgers.incarnation() == Some(incarnation) {
             tokio::time::sleep(FENCED_PAUSE).await;

@@ -1,9 +1,9 @@
-//! Who waits for whose locks on a server, as its own views tell.
+//! Reads a server's lock waits from its InnoDB views.
 //!
-//! InnoDB renews these views only when nobody has read them for 100 ms. Several who each ask ten times a
-//! second would all look at one old state for ever. So those who ask take turns, by a named lock of the
-//! server, and let that time pass within their turn; those of one proxy who ask meanwhile share what is
-//! seen. Only a monitor that reads the views all the time can keep them old.
+//! InnoDB refreshes these views only after 100 ms without a read, so several readers that each poll
+//! 10 times per second would see the same stale state forever. Readers therefore take turns under a
+//! named lock on the server, and sleep for that time before reading. Concurrent callers in one
+//! proxy share a result. Only an external monitor that reads constantly can keep the views stale.
 
 use crate::{
     anchor::number,
@@ -16,20 +16,20 @@ use shardline_model::id::ShardId;
 use shardline_txn::sql::{Packet, Part};
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
-/// Takes the turn. Who does not get it looks all the same: what is old is seen as a state of before.
+/// Takes the named lock. On a timeout the read proceeds anyway, and may see an earlier state.
 const TAKE_TURN: &str = "DO GET_LOCK('_shardline.lock_waits', 1)";
 const END_TURN: &str = "DO RELEASE_LOCK('_shardline.lock_waits')";
-/// Longer than InnoDB keeps what somebody has read.
+/// Sleeps for longer than InnoDB caches the views after a read.
 const LET_IT_AGE: &str = "DO SLEEP(0.11)";
-/// Lock waits that are read at once.
+/// Maximum number of lock waits read at once.
 const WAITS_MAX: usize = 10_000;
 
-/// MariaDB's view. The join to `INNODB_TRX` tells the connections.
+/// The query for MariaDB. The joins to `INNODB_TRX` supply the connection ids.
 const WAITS_MARIADB: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_thread_id, b.trx_id \
      FROM information_schema.INNODB_LOCK_WAITS w \
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.requesting_trx_id \
      JOIN information_schema.INNODB_TRX b ON b.trx_id = w.blocking_trx_id";
-/// MySQL's; empty on a server whose `performance_schema` is off.
+/// The query for MySQL; returns nothing if `performance_schema` is off.
 const WAITS_MYSQL: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_thread_id, b.trx_id \
      FROM performance_schema.data_lock_waits w \
      JOIN information_schema.INNODB_TRX r ON r.trx_id = w.REQUESTING_ENGINE_TRANSACTION_ID \
@@ -38,20 +38,20 @@ const WAITS_MYSQL: &str = "SELECT r.trx_mysql_thread_id, r.trx_id, b.trx_mysql_t
 /// A local transaction on its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Local {
-    /// The server's number of the connection.
+    /// The server's connection id.
     pub thread: u32,
-    /// InnoDB's number of the transaction.
+    /// InnoDB's transaction id.
     pub transaction: u64,
 }
 
-/// One waits for a lock of the other.
+/// `waiter` waits for a lock that `blocker` holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LockWait {
     pub(crate) waiter: Local,
     pub(crate) blocker: Local,
 }
 
-/// What was seen last on each shard.
+/// The latest sample of each shard's lock waits.
 #[derive(Debug, Default)]
 pub(super) struct Looks(Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<Look>>>>);
 
@@ -62,7 +62,7 @@ struct Look {
 }
 
 impl Control {
-    /// The lock waits on a shard at some moment since this was called.
+    /// Returns a shard's lock waits as of some time after this call began.
     pub(crate) async fn lock_waits(&self, shard: ShardId) -> Result<Arc<[LockWait]>, ControlError> {
         let asked = Instant::now();
         let look = self.looks.0.lock().entry(shard).or_default().clone();
@@ -86,7 +86,7 @@ impl Control {
             .then(Part::Plain, END_TURN);
         let mut answer = connection.run(&packet).await?;
         if let Some((_, error)) = answer.failed {
-            // The connection is dropped, and the turn with it.
+            // Dropping the connection releases the named lock.
             return Err(ControlError::Refused(error));
         }
         connection.release();

@@ -5,52 +5,52 @@ use shardline_txn::xid::Xid;
 use smallvec::SmallVec;
 use std::time::Duration;
 
-/// A backend connection: a shard, and the number of the connection on its server.
+/// Identifies a backend connection by shard and server thread id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The shard.
     pub shard: ShardId,
-    /// The server's own number of the connection.
+    /// The connection's thread id on the server.
     pub thread: u32,
 }
 
 /// Backend connections of one transaction.
 pub type Places = SmallVec<[Place; 2]>;
 
-/// How far a transaction is.
+/// The phase of a multi-shard transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Statements run in it.
+    /// The transaction is running statements.
     Open,
-    /// Its COMMIT is under way; its name once it has one.
+    /// COMMIT is in progress. Holds the xid once one is assigned.
     Preparing(Option<Xid>),
 }
 
-/// A running statement of a transaction: what it waits for is the answer.
+/// A transaction's running statement, which is waiting for a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Tells it from the session's other statements; not 0.
+    /// Distinguishes the statement from the session's others; never 0.
     pub number: u64,
-    /// For how long.
+    /// How long the statement has been running.
     pub elapsed: Duration,
 }
 
-/// One transaction over several shards.
+/// A snapshot of one multi-shard transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpreadView {
     /// The session's connection id.
     pub session: u32,
-    /// Its number among those of this process.
+    /// A transaction number that is unique within this process.
     pub number: u64,
-    /// How far it is.
+    /// Whether the transaction is open or committing.
     pub phase: Phase,
-    /// Where it is.
+    /// The transaction's backend connections.
     pub places: Places,
-    /// Since its first statement.
+    /// Time since the transaction's first statement.
     pub age: Duration,
-    /// Statements so far.
+    /// Number of statements started so far.
     pub statements: u32,
-    /// The statement that runs now.
+    /// The running statement; `None` if the session is idle.
     pub wait: Option<Wait>,
 }
 

@@ -1,5 +1,5 @@
-//! Transactions as an operator sees them: those that wait for a resolver, those that are stuck, and what
-//! became of one by its name.
+//! The operator's view of distributed transactions: the in-doubt and stuck ones, and the outcome of
+//! a given xid.
 
 use crate::{Distributed, anchor::number};
 use shardline_model::id::ShardId;
@@ -10,54 +10,54 @@ use shardline_txn::{
 };
 use std::time::{Duration, SystemTime};
 
-/// What a transaction waits for.
+/// Why a transaction is unfinished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionState {
-    /// To be decided and settled; a resolver is at it, or will be within a moment.
+    /// In doubt; a resolver is working on it or will start shortly.
     Undecided,
-    /// Aborted, and a branch cannot be undone.
+    /// Aborted, with a branch that cannot be compensated.
     Stuck,
 }
 
-/// One line of SHOW TRANSACTIONS.
+/// One row of SHOW TRANSACTIONS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionView {
-    /// Its name.
+    /// The transaction id.
     pub xid: Xid,
-    /// How far it is.
+    /// The phase of the commit.
     pub state: TransactionState,
-    /// Where it is decided.
+    /// The shard that records the decision.
     pub anchor: ShardId,
-    /// Its branches.
+    /// The shards on which the transaction has branches.
     pub branches: Vec<ShardId>,
-    /// How long this proxy has known of it.
+    /// The time since this proxy discovered the transaction.
     pub age: Duration,
-    /// What it waits for.
+    /// A description of what the transaction is waiting for.
     pub waits_for: String,
 }
 
-/// What became of a transaction, as far as the shards tell.
+/// A transaction's outcome, as far as the shards record it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionStatus {
-    /// It is on all its shards.
+    /// Committed on all its shards.
     Committed,
-    /// Nothing of it remains, but where it is listed as stuck.
+    /// Aborted; no changes remain, except in branches that are listed as stuck.
     Aborted,
-    /// A branch is prepared and its anchor has not decided.
+    /// In doubt: a branch is prepared and the anchor has no decision.
     Undecided,
-    /// Decided and forgotten. If its COMMIT was answered by 08007 it is committed; a transaction that
-    /// was refused before it prepared anything left no trace either.
+    /// Decided and forgotten. It committed if its COMMIT failed with SQLSTATE 08007; a transaction
+    /// that aborted before preparing any branch also leaves no record.
     Forgotten,
-    /// Its proxy's incarnation is over and swept: nothing tells any more.
+    /// Its incarnation has ended and was swept, so the outcome is no longer recorded.
     Finished,
-    /// Nothing is known of it.
+    /// No shard has a record of it.
     Unknown,
-    /// These shards did not answer, and the others know nothing.
+    /// These shards did not respond, and the others have no record of it.
     Unreachable(Vec<ShardId>),
 }
 
 impl Distributed {
-    /// The transactions that this proxy knows to be undecided or stuck.
+    /// Lists the in-doubt and stuck transactions that this proxy knows of.
     pub fn overview(&self) -> Vec<TransactionView> {
         let stuck = self.recovery.settler.stuck.all();
         let undecided = self.recovery.undecided().into_iter();
@@ -70,8 +70,8 @@ impl Distributed {
                 branches: seen.undecided.branches.to_vec(),
                 age: seen.since.elapsed(),
                 waits_for: match seen.resolving {
-                    true => "a resolver that is at it".to_owned(),
-                    false => "the next scan of its branches".to_owned(),
+                    true => "recovery in progress".to_owned(),
+                    false => "the next recovery scan".to_owned(),
                 },
             });
         let age = |since: SystemTime| since.elapsed().unwrap_or_default();
@@ -86,7 +86,7 @@ impl Distributed {
         undecided.chain(views).collect()
     }
 
-    /// What became of a transaction. Asks all of these shards, as its anchor is in its rows only.
+    /// Looks up a transaction's outcome on all `shards`, since an xid does not name its anchor.
     pub async fn status(&self, xid: Xid, shards: &[ShardId]) -> TransactionStatus {
         match self.ledgers.decision(xid) {
             Some(Decision::Committed) => return TransactionStatus::Committed,
@@ -114,7 +114,7 @@ impl Distributed {
                 };
             }
         }
-        // Without its anchor a standing may come from a watermark alone.
+        // With the anchor unknown, a state may be derived from a watermark alone.
         let any = |wanted| standings.iter().any(|(_, standing)| *standing == wanted);
         if any(Standing::Finished) {
             TransactionStatus::Finished

@@ -1,4 +1,4 @@
-//! What anchors say about transactions that a read's snapshot shows.
+//! Queries anchors for the decisions of transactions that are visible in a read's snapshot.
 
 use crate::Distributed;
 use shardline_model::id::ShardId;
@@ -11,15 +11,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a read waits for decisions, and for its snapshots to be whole.
+/// How long a read waits for decisions and for consistent snapshots.
 pub(crate) const READ_PATIENCE: Duration = Duration::from_secs(3);
-/// Between two looks: the first pause, and what it grows to.
+/// Backoff bounds for polling.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
-/// Decisions that are read by one query.
+/// Maximum number of decisions read by one query.
 const AT_ONCE: usize = 32;
 
-/// A wait with an end, in pauses that grow.
+/// Exponential backoff with a deadline.
 #[derive(Debug)]
 pub struct Patience {
     until: Instant,
@@ -27,17 +27,17 @@ pub struct Patience {
 }
 
 impl Patience {
-    /// From now on.
+    /// Starts a backoff that ends [`READ_PATIENCE`] from now.
     pub fn new() -> Self {
         Self::until(Instant::now() + READ_PATIENCE)
     }
 
-    /// Until this moment at the latest.
+    /// Starts a backoff that ends at `until`.
     pub fn until(until: Instant) -> Self {
         Patience { until, pause: PAUSE_MIN }
     }
 
-    /// Pauses; false when the time is over.
+    /// Sleeps for the next interval. Returns false if the deadline has passed.
     pub async fn pause(&mut self) -> bool {
         if Instant::now() >= self.until {
             return false;
@@ -48,11 +48,11 @@ impl Patience {
     }
 }
 
-/// A transaction that a snapshot shows, and its anchor as far as that is shown too.
+/// A transaction that is visible in a snapshot, and its anchor if that is visible too.
 pub type Met = (Xid, Option<ShardId>);
 
 impl Distributed {
-    /// What a snapshot that shows rows of these transactions is worth now.
+    /// Decides whether a snapshot that contains rows of these transactions may be read.
     pub(crate) async fn read_verdict(&self, met: &[Met]) -> ReadVerdict {
         let mut asked = Vec::with_capacity(met.len());
         for (xid, anchor) in met {
@@ -65,10 +65,10 @@ impl Distributed {
         let standings = self.standings(&asked).await;
         let verdicts = standings.into_iter().map(|standing| match standing {
             Some(standing) => read_verdict(standing),
-            // It may answer in a moment.
+            // The anchor may respond shortly.
             None => ReadVerdict::Wait,
         });
-        // Reopen before Wait: what is undone will not come back.
+        // Reopen overrides Wait: compensated rows never become valid.
         verdicts.fold(ReadVerdict::Valid, |all, one| match (all, one) {
             (ReadVerdict::Reopen, _) | (_, ReadVerdict::Reopen) => ReadVerdict::Reopen,
             (ReadVerdict::Wait, _) | (_, ReadVerdict::Wait) => ReadVerdict::Wait,
@@ -76,7 +76,7 @@ impl Distributed {
         })
     }
 
-    /// Waits for decisions: [`ReadVerdict::Wait`] only when the time is over.
+    /// Waits for the decisions. Returns [`ReadVerdict::Wait`] only on timeout.
     pub async fn decided(&self, met: &[Met], patience: &mut Patience) -> ReadVerdict {
         loop {
             match self.read_verdict(met).await {
@@ -86,12 +86,12 @@ impl Distributed {
         }
     }
 
-    /// Which of these are committed by now.
+    /// Returns those of `asked` that have committed.
     pub async fn committed(&self, asked: &[(Xid, ShardId)]) -> Vec<Xid> {
         self.that_stand(asked, Standing::Committed).await
     }
 
-    /// Which of these are aborted by now.
+    /// Returns those of `asked` that have aborted.
     pub async fn aborted(&self, asked: &[&(Xid, ShardId)]) -> Vec<Xid> {
         let asked: Vec<_> = asked.iter().map(|one| **one).collect();
         self.that_stand(&asked, Standing::Aborted).await
@@ -103,7 +103,7 @@ impl Distributed {
         these.map(|(_, (xid, _))| *xid).collect()
     }
 
-    /// How transactions stand by their anchors, in this order; None where one does not answer.
+    /// Reads each transaction's state from its anchor, in order; `None` if the anchor fails.
     async fn standings(&self, asked: &[(Xid, ShardId)]) -> Vec<Option<Standing>> {
         let mut by_anchor: BTreeMap<ShardId, Vec<Xid>> = BTreeMap::new();
         for (xid, anchor) in asked {

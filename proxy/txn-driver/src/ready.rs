@@ -1,11 +1,11 @@
-//! Whether a shard's server is set up for transactions over several shards: its binlog must hold
-//! whole rows, since aborted branches are undone from it, and with replicas a commit must not be
-//! acknowledged before one of them has it. Pure: what is asked, and the judgement of the answers.
+//! Checks whether a server is configured for distributed transactions. Its binlog must have full
+//! row images, because aborted branches are compensated from it. With replicas, a commit must not
+//! be acknowledged before one of them has it. No I/O: only the queries and their evaluation.
 
 use shardline_mysql::version::unsupported_server;
 use std::collections::HashMap;
 
-/// What is asked of a server. Unknown variables are simply not in the answer.
+/// Reads the relevant variables. Those that a server lacks are absent from the result.
 pub(crate) const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN ('version', \
      'tx_isolation', 'transaction_isolation', 'log_bin', 'binlog_format', 'binlog_row_image', 'binlog_row_value_options', 'init_connect', \
      'binlog_storage_engine', \
@@ -13,27 +13,26 @@ pub(crate) const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE variable_name IN
      'rpl_semi_sync_master_timeout', 'rpl_semi_sync_master_wait_no_slave', \
      'rpl_semi_sync_source_enabled', 'rpl_semi_sync_source_wait_point', \
      'rpl_semi_sync_source_timeout', 'rpl_semi_sync_source_wait_no_replica')";
-/// Which databases the binlog leaves out, by one of two names; the other is a syntax error.
+/// Two spellings of the statement that shows the binlog filters; a server may reject one.
 pub(crate) const BINLOG_STATUS: [&str; 2] = ["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"];
-/// The replicas that are connected, by one of two names.
+/// Two spellings of the statement that lists the connected replicas.
 pub(crate) const REPLICAS: [&str; 2] = ["SHOW SLAVE HOSTS", "SHOW REPLICAS"];
 
-/// The least semi-synchronous timeout: when it is over, commits are acknowledged that no
-/// replica has.
+/// Minimum semi-sync timeout. Once it expires, the server acknowledges commits that no replica has.
 pub(crate) const SEMI_SYNC_TIMEOUT_MS: u64 = 3_600_000;
 
-/// What a server answered.
+/// A server's settings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answers {
-    /// Variables, names in small letters.
+    /// Global variables, keyed by lowercase name.
     pub variables: HashMap<String, String>,
     /// `Binlog_Do_DB` and `Binlog_Ignore_DB`.
     pub(crate) binlog_filter: [String; 2],
-    /// Whether it has replicas, or the catalog says so.
+    /// Whether replicas are connected or listed in the catalog.
     pub(crate) has_replicas: bool,
 }
 
-/// What keeps the server from taking part: which setting, and what it must be. None: nothing.
+/// Returns the setting that disqualifies the server and its required value; `None` if it is ready.
 pub(crate) fn obstacle(answers: &Answers) -> Option<String> {
     let value = |name: &str| answers.variables.get(name).map(String::as_str);
     let version = value("version").unwrap_or_default();
@@ -41,32 +40,33 @@ pub(crate) fn obstacle(answers: &Answers) -> Option<String> {
         return Some(reason);
     }
     if value("log_bin").is_none_or(|found| !is_on(found)) {
-        return Some("its binlog is off: start the server with log_bin".into());
+        return Some("binary logging is disabled; start the server with log_bin".into());
     }
-    // A server that does not know them any more writes whole rows always.
+    // A server that lacks one of these variables always logs full rows.
     let settings =
         [("binlog_format", "ROW"), ("binlog_row_image", "FULL"), ("binlog_row_value_options", "")];
     for (name, wanted) in settings {
         let shown = if wanted.is_empty() { "empty" } else { wanted };
         if let Some(found) = value(name).filter(|found| !found.eq_ignore_ascii_case(wanted)) {
-            return Some(format!("{name} is {found:?} there and must be {shown}"));
+            return Some(format!("{name} is {found:?} but must be {shown}"));
         }
     }
     for name in ["tx_isolation", "transaction_isolation"] {
         if value(name).is_some_and(|level| level.eq_ignore_ascii_case("SERIALIZABLE")) {
             return Some(format!(
-                "{name} is SERIALIZABLE there for everyone, so that looking for locks takes locks: \
-                 make it REPEATABLE-READ, and SERIALIZABLE in the sessions that need it"
+                "the global {name} is SERIALIZABLE, which turns lock checks into locking reads; \
+                 set it to REPEATABLE-READ, and use SERIALIZABLE only in the sessions that need \
+                 it"
             ));
         }
     }
     let init = value("init_connect").unwrap_or_default().to_ascii_lowercase();
     if ["binlog", "sql_log_bin"].iter().any(|name| init.contains(name)) {
-        return Some("its init_connect changes what sessions write into the binlog".into());
+        return Some("init_connect changes what sessions write to the binlog".into());
     }
     for (name, list) in ["binlog_do_db", "binlog_ignore_db"].iter().zip(&answers.binlog_filter) {
         if !list.is_empty() {
-            return Some(format!("{name} leaves databases out of its binlog and must be empty"));
+            return Some(format!("{name} excludes databases from the binlog and must be empty"));
         }
     }
     answers.has_replicas.then(|| without_semi_sync(answers)).flatten()
@@ -80,7 +80,8 @@ fn without_semi_sync(answers: &Answers) -> Option<String> {
     let known = |prefix: &&&str| answers.variables.contains_key(&format!("{prefix}_enabled"));
     let Some(prefix) = ["rpl_semi_sync_source", "rpl_semi_sync_master"].iter().find(known) else {
         return Some(
-            "it has replicas and no semi-synchronous replication: install it, with AFTER_SYNC"
+            "the server has replicas but no semisynchronous replication; install it and use the \
+             AFTER_SYNC wait point"
                 .into(),
         );
     };
@@ -88,21 +89,23 @@ fn without_semi_sync(answers: &Answers) -> Option<String> {
         answers.variables.get(&format!("{prefix}_{name}")).map(String::as_str).unwrap_or_default()
     };
     if !is_on(value("enabled")) {
-        return Some(format!("it has replicas and {prefix}_enabled is off, which must be ON"));
+        return Some(format!(
+            "{prefix}_enabled is OFF but must be ON because the server has replicas"
+        ));
     }
     let point = value("wait_point");
     if !point.eq_ignore_ascii_case("AFTER_SYNC") {
-        return Some(format!("{prefix}_wait_point is {point:?} there and must be AFTER_SYNC"));
+        return Some(format!("{prefix}_wait_point is {point:?} but must be AFTER_SYNC"));
     }
     let timeout = value("timeout");
     if timeout.parse::<u64>().is_ok_and(|timeout| timeout < SEMI_SYNC_TIMEOUT_MS) {
         return Some(format!(
-            "{prefix}_timeout is {timeout} ms there and must be {SEMI_SYNC_TIMEOUT_MS} or more"
+            "{prefix}_timeout is {timeout} ms but must be at least {SEMI_SYNC_TIMEOUT_MS}"
         ));
     }
     let alone = if prefix.ends_with("source") { "wait_no_replica" } else { "wait_no_slave" };
     let found = value(alone);
-    (!is_on(found)).then(|| format!("{prefix}_{alone} is {found:?} there and must be ON"))
+    (!is_on(found)).then(|| format!("{prefix}_{alone} is {found:?} but must be ON"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Resolves transactions that nobody has brought to an end: every proxy looks through the branches of
-//! every shard for old ones, and takes over what a commit of its own has handed over.
+//! Recovery of unfinished transactions. Every proxy scans every shard for old prepared branches,
+//! and also resolves the commits that its own coordinators hand over.
 
 use crate::{
     anchor::{number, xid_of},
@@ -30,36 +30,36 @@ use std::{
 };
 use tokio::{sync::Semaphore, task::JoinSet};
 
-/// Transactions that are resolved at once.
+/// Maximum number of concurrent resolvers.
 const RESOLVERS_MAX: usize = 32;
-/// How often it is looked whether there are new shards.
+/// How often to check for new shards.
 const SHARDS_PERIOD: Duration = Duration::from_secs(1);
-/// The servers' errors of a shard without the tables: nothing distributed was ever there.
+/// Errors of a shard without the `_shardline` tables, which never had a distributed transaction.
 const NO_TABLES: [u16; 2] = [1146, 1049];
 
-/// Resolves what is left. One for a proxy.
+/// Finds and resolves unfinished transactions. One per proxy.
 pub struct Recovery {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
     ledgers: Arc<Ledgers>,
     pub settler: Arc<Settler>,
     places: Arc<Semaphore>,
-    /// Transactions that were found undecided and are not resolved yet.
+    /// In-doubt transactions that scans found and that are not resolved yet.
     seen: Mutex<BTreeMap<Xid, Seen>>,
 }
 
 /// A transaction that a scan has found.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
-    /// What its branch rows say.
+    /// The contents of its branch rows.
     pub(crate) undecided: Undecided,
-    /// The connection that may hold the decision; 0 when it is not known.
+    /// The id of the connection that may hold the decision uncommitted; 0 if unknown.
     pub(crate) anchor_thread: u64,
-    /// Since when this proxy knows.
+    /// When this proxy discovered the transaction.
     pub since: Instant,
-    /// The shards where it was in the last scan.
+    /// The shards whose last scan found the transaction.
     pub on: BTreeSet<ShardId>,
-    /// Whether a resolver is at it.
+    /// Whether a resolver is working on the transaction.
     pub(crate) resolving: bool,
 }
 
@@ -110,7 +110,7 @@ impl Recovery {
         let mut turn = 0_u64;
         loop {
             turn += 1;
-            // Half to three halves of the period, so that proxies do not scan in step.
+            // Jitter of 0.5x to 1.5x the period keeps proxies from scanning in lockstep.
             let jitter = random.hash_one(turn) % SCAN_PERIOD.as_millis() as u64;
             let pause = SCAN_PERIOD / 2 + Duration::from_millis(jitter);
             tokio::select! {
@@ -124,12 +124,12 @@ impl Recovery {
                     }
                 }
                 Err(error) if error.number().is_some_and(|number| NO_TABLES.contains(&number)) => {}
-                Err(error) => tracing::debug!(%shard, %error, "cannot look for old branches"),
+                Err(error) => tracing::debug!(%shard, %error, "cannot scan for in-doubt branches"),
             }
         }
     }
 
-    /// One look through a shard: the transactions to be resolved.
+    /// Scans a shard once and returns the transactions to resolve.
     async fn scan(&self, shard: ShardId) -> Result<Vec<Xid>, ControlError> {
         fault::point("resolve.scan", shard).await?;
         let rows = self.control.query(shard, &sql::scan()).await?.rows;
@@ -158,14 +158,14 @@ impl Recovery {
             !one.on.is_empty() || one.resolving
         });
         let wanted = |one: &&Seen| {
-            // A stuck one waits for somebody, or for its next try.
+            // A stuck transaction waits for an operator or for its next retry.
             let is_stuck = |shard: &ShardId| self.settler.stuck.is_fresh(one.undecided.xid, *shard);
             !one.resolving && one.on.contains(&shard) && !one.on.iter().all(is_stuck)
         };
         Ok(seen.values().filter(wanted).map(|one| one.undecided.xid).collect())
     }
 
-    /// Starts a resolver, if none is at it and there is a place; else the next scan does.
+    /// Starts a resolver, unless one is running or the limit is reached; the next scan retries.
     fn start(self: &Arc<Self>, xid: Xid, tasks: &Tasks) {
         let Ok(place) = self.places.clone().try_acquire_owned() else { return };
         let (undecided, anchor_thread) = {
@@ -176,14 +176,14 @@ impl Recovery {
         };
         let recovery = self.clone();
         tasks.spawn("resolve", Policy::Isolated, async move {
-            // Also when the task is aborted.
+            // The guard also runs if the task is aborted.
             let _ending = Ending { recovery: recovery.clone(), xid };
             recovery.resolve(undecided, anchor_thread).await;
             drop(place);
         });
     }
 
-    /// Resolves a transaction once.
+    /// Makes one attempt to resolve a transaction.
     pub(crate) async fn resolve(
         self: &Arc<Self>,
         undecided: Undecided,
@@ -205,7 +205,7 @@ impl Recovery {
             match work.join_next().await {
                 Some(Ok(Some(event))) => commands = resolver.step(event),
                 Some(Ok(None)) => {}
-                // A task that panicked has no answer: the next scan tries again.
+                // A task that panicked yields no event; the next scan retries.
                 Some(Err(_)) | None => break Resolution::Later,
             }
         };
@@ -229,7 +229,7 @@ impl Recovery {
                 };
                 Event::Abort(answer)
             }
-            // A plain read decides nothing, so it is not asked for while all rules are kept.
+            // A plain read decides nothing; only the simulator, with a rule disabled, asks for it.
             Command::ReadDecision => Event::Read(None),
             Command::KillAnchor => {
                 if anchor_thread > 0 {
@@ -255,17 +255,17 @@ impl Recovery {
             Resolution::Committed => {
                 for shard in &undecided.branches {
                     if let Err(error) = self.forget_branch(xid, *shard).await {
-                        tracing::debug!(%xid, %shard, %error, "cannot forget a branch yet");
+                        tracing::debug!(%xid, %shard, %error, "cannot forget a committed branch yet");
                     }
                 }
             }
-            Resolution::Aborted => tracing::info!(%xid, "an abandoned transaction was undone"),
+            Resolution::Aborted => tracing::info!(%xid, "rolled back an abandoned transaction"),
             Resolution::Stuck(_) | Resolution::Forgotten | Resolution::Later => {}
         }
         resolution
     }
 
-    /// Forgets a committed branch, with the locks that its row names.
+    /// Forgets a committed branch and the locks that its row lists.
     async fn forget_branch(&self, xid: Xid, shard: ShardId) -> Result<(), ControlError> {
         let key = sql::hex(&xid.to_bytes());
         let sql =
@@ -277,9 +277,9 @@ impl Recovery {
         run_whole(&self.control, shard, &sql::forget_branches(&[(xid, locks)])).await
     }
 
-    /// Takes over a commit of this proxy that its coordinator has handed over: again and again
-    /// until it is decided and settled, then tells the ledger. `thread` is the backend connection
-    /// that had the anchor's transaction.
+    /// Resolves a commit that this proxy's coordinator handed over, retrying until it is decided
+    /// and its branches are resolved, and then updates the ledger. `thread` is the backend
+    /// connection that had the anchor's transaction.
     pub(crate) async fn resolve_now(
         self: Arc<Self>,
         committed: Committed,
@@ -304,7 +304,7 @@ impl Recovery {
         }
     }
 
-    /// The transactions that were found undecided and are not resolved yet.
+    /// Lists the in-doubt transactions that scans found and that are not resolved yet.
     pub(crate) fn undecided(&self) -> Vec<Seen> {
         self.seen.lock().values().cloned().collect()
     }
@@ -318,7 +318,7 @@ impl Recovery {
     }
 }
 
-/// Marks a transaction as free for the next resolver.
+/// On drop, makes a transaction available to the next resolver.
 struct Ending {
     recovery: Arc<Recovery>,
     xid: Xid,
@@ -332,7 +332,7 @@ impl Drop for Ending {
     }
 }
 
-/// A row of [`sql::scan`].
+/// Parses a row of [`sql::scan`].
 fn undecided(row: &[Option<Bytes>]) -> Option<(Undecided, u64)> {
     let [Some(xid), Some(anchor), Some(participants), Some(thread), Some(_locks)] = row else {
         return None;

@@ -8,7 +8,7 @@
 use crate::account::{Account, grant_for};
 use shardline_model::rights::{Privileges, Scope};
 
-/// What the name of the privileged role begins with.
+/// The name prefix of the privileged role.
 pub const ROLE_PREFIX: &str = "shardline_privileged_";
 /// Database privileges that only MariaDB has.
 const MARIADB_PRIVILEGES: [&str; 2] = ["DELETE HISTORY", "SHOW CREATE ROUTINE"];

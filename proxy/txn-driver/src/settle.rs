@@ -1,8 +1,8 @@
-//! Settles one branch of an aborted transaction: fences it if it has not committed, else undoes it from
-//! the binlog, together with its locks and its row, in one local transaction.
+//! Resolves one branch of an aborted transaction. A branch that has not committed is fenced.
+//! Otherwise one local transaction compensates it from the binlog and deletes its locks and row.
 //!
-//! Any number of proxies may settle the same branch at once: the lock on its row lets one in, and the
-//! others find it gone.
+//! Any number of proxies may resolve the same branch concurrently: the lock on the branch row
+//! admits one, and the others then find the row gone.
 
 use crate::{
     anchor::number,
@@ -25,7 +25,7 @@ use shardline_txn::{
 };
 use std::sync::Arc;
 
-/// Settles branches.
+/// Fences or compensates the branches of aborted transactions.
 pub struct Settler {
     pub(super) control: Arc<Control>,
     pub(super) logs: Logs,
@@ -34,7 +34,7 @@ pub struct Settler {
     pub(super) telemetry: Telemetry,
 }
 
-/// A branch whose row is locked in a local transaction that is open.
+/// An open local transaction that holds the lock on a branch row.
 struct Held {
     connection: ControlConnection,
     locks: LockSet,
@@ -42,29 +42,32 @@ struct Held {
     prepared_us: Option<u64>,
 }
 
-/// Why an operator's choice could not be carried out. Nothing was changed.
+/// Why an operator's choice could not be applied. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum UnstuckError {
-    /// No such branch is known to be stuck.
-    #[error("transaction {xid} is not stuck on {shard}, as far as this proxy knows")]
+    /// This proxy knows of no such stuck branch.
+    #[error("this proxy knows of no stuck branch of transaction {xid} on {shard}")]
     NotStuck {
         /// The transaction.
         xid: Xid,
         /// The shard.
         shard: ShardId,
     },
-    /// Only aborted transactions are undone, and their anchor must say so.
-    #[error("the anchor of transaction {xid} does not say now that it is aborted: {standing:?}")]
+    /// Only a transaction whose anchor confirms the abort may be compensated.
+    #[error(
+        "cannot confirm on its anchor shard that transaction {xid} is aborted (state: \
+         {standing:?})"
+    )]
     NotAborted {
         /// The transaction.
         xid: Xid,
-        /// What it says.
+        /// The state on the anchor; `None` if the anchor did not respond.
         standing: Option<Standing>,
     },
-    /// It may be possible later.
-    #[error("not now: {0}")]
+    /// A transient failure.
+    #[error("temporary failure, retry later: {0}")]
     Later(#[from] ControlError),
-    /// It is not possible as things are.
+    /// A failure that a retry alone cannot fix.
     #[error("{0}")]
     Impossible(String),
 }
@@ -89,7 +92,7 @@ impl Settler {
         }
     }
 
-    /// Settles a branch of a transaction whose anchor says ABORTED.
+    /// Fences or compensates a branch of a transaction whose anchor says ABORTED.
     pub(crate) async fn settle(&self, names: Names<'_>, shard: ShardId) -> Settlement {
         if self.stuck.is_fresh(names.xid, shard) {
             return Settlement::Stuck;
@@ -97,7 +100,7 @@ impl Settler {
         let settled = match self.try_settle(names, shard).await {
             Ok(settled) => settled,
             Err(error) => {
-                tracing::debug!(xid = %names.xid, %shard, %error, "cannot settle a branch yet");
+                tracing::debug!(xid = %names.xid, %shard, %error, "cannot resolve a branch yet");
                 Settlement::Failed
             }
         };
@@ -140,7 +143,7 @@ impl Settler {
         self.survey(names, shard).await
     }
 
-    /// A row differs: which, and how? They may be as they were by now.
+    /// After a mismatch, finds the rows that differ. Completes the undo if none does any longer.
     async fn survey(&self, names: Names<'_>, shard: ShardId) -> Result<Settlement, ControlError> {
         let Some(mut held) = self.hold(names.xid, shard).await? else {
             return Ok(Settlement::Done);
@@ -149,7 +152,7 @@ impl Settler {
             Ok(survey) if survey.differing == 0 => self.end(names.xid, shard, held).await,
             Ok(survey) => {
                 held.roll_back().await;
-                let reason = "rows were changed by somebody else since".to_owned();
+                let reason = "another writer has since changed the branch's rows".to_owned();
                 self.found_stuck(names, shard, reason, survey);
                 Ok(Settlement::Stuck)
             }
@@ -171,14 +174,14 @@ impl Settler {
         if self.stuck.add(names, shard, reason.clone(), differing, rows.clone()) {
             tracing::error!(
                 %xid, %shard, %reason, differing, ?rows,
-                "a branch of an aborted transaction is stuck: its keys stay locked until \
-                 CALL shardline.txn_resolve decides"
+                "a branch of an aborted transaction is stuck; its keys stay locked until an \
+                 operator runs CALL shardline.txn_resolve"
             );
         }
         self.telemetry.stuck_rows(self.stuck.rows());
     }
 
-    /// Locks the branch row. None when there is nothing to undo (any more).
+    /// Locks the branch row. Returns `None` if there is nothing left to undo.
     async fn hold(&self, xid: Xid, shard: ShardId) -> Result<Option<Held>, ControlError> {
         let mut connection = self.control.connection(shard).await?;
         let mut answer = connection.run(&sql::settle_read(xid)).await?;
@@ -194,7 +197,8 @@ impl Settler {
             connection.release();
             return Ok(None);
         }
-        let strange = || ControlError::Lost(format!("the branch row of {xid} cannot be read"));
+        let strange =
+            || ControlError::Lost(format!("cannot read the branch row of transaction {xid}"));
         if state != Some(u64::from(PREPARED)) {
             return Err(strange());
         }
@@ -211,7 +215,7 @@ impl Settler {
         Ok(Some(Held { connection, locks, packet_max, prepared_us }))
     }
 
-    /// What the branch changed.
+    /// Reads the branch's row changes and the definitions of their tables.
     async fn changes(
         &self,
         xid: Xid,
@@ -227,7 +231,9 @@ impl Settler {
         };
         if let Some(statement) = found.statements.first() {
             let text = String::from_utf8_lossy(&statement.sql).into_owned();
-            return Err(Trouble::Never(format!("a part of it is logged as a statement: {text}")));
+            return Err(Trouble::Never(format!(
+                "part of the branch was logged in statement format: {text}"
+            )));
         }
         let definitions = match definitions::of_changes(&self.control, shard, &found.changes).await
         {
@@ -268,7 +274,7 @@ impl Settler {
         Undo { control: &self.control, shard, changes, definitions, packet_max: held.packet_max }
     }
 
-    /// Deletes the locks and the row, and commits it all.
+    /// Deletes the lock rows and the branch row, and commits them with the undo.
     async fn end(
         &self,
         xid: Xid,
@@ -276,9 +282,11 @@ impl Settler {
         mut held: Held,
     ) -> Result<Settlement, ControlError> {
         fault::point("settle.before_end", shard).await?;
-        // A lock wait may end a whole transaction; the row must not go without the rest.
+        // A lock wait can roll back the whole transaction; never delete the row without the undo.
         if !held.connection.in_transaction() {
-            return Err(ControlError::Lost("the undoing was rolled back".to_owned()));
+            return Err(ControlError::Lost(
+                "the server rolled back the compensating transaction".to_owned(),
+            ));
         }
         let answer = held.connection.run(&sql::settle_end(xid, &held.locks)).await?;
         if let Some((_, error)) = answer.failed {
@@ -291,10 +299,10 @@ impl Settler {
         Ok(Settlement::Done)
     }
 
-    /// Carries out what an operator has decided about a stuck branch.
+    /// Applies an operator's choice to a stuck branch.
     ///
     /// # Errors
-    /// See [`UnstuckError`]; nothing was changed then.
+    /// See [`UnstuckError`]; nothing is changed on error.
     pub async fn unstick(
         &self,
         xid: Xid,
@@ -348,11 +356,11 @@ impl Settler {
 }
 
 impl Held {
-    /// Gives the lock up at once: a dropped connection might keep it for a moment. Its
-    /// settings are not those of other control connections, so it is not kept.
+    /// Releases the row lock at once; after a disconnect it could linger. The connection is not
+    /// reused, because its settings differ from those of other control connections.
     async fn roll_back(mut self) {
         if let Err(error) = self.connection.query("ROLLBACK").await {
-            tracing::debug!(%error, "cannot roll an undoing back: its connection is closed");
+            tracing::debug!(%error, "cannot roll back a compensating transaction; closing its connection");
         }
     }
 }

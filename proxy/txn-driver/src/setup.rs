@@ -1,13 +1,13 @@
-//! What must be on a shard before an incarnation writes there: the tables of `_shardline`, the
-//! incarnation's own account, which all its sessions log in with, and its registration. Done once
-//! for an incarnation and server, by the first who needs it, while the others wait for it.
+//! Sets up a shard before an incarnation writes to it: the `_shardline` tables, the incarnation's
+//! account, which all its sessions log in with, and its registration. This runs once per
+//! incarnation and server; the first caller does the work and the others wait.
 //!
-//! Where the configured account may not do all this, sessions log in with that account, and the
-//! shard takes no part in transactions over several shards; the reason is kept and told.
+//! If the configured account lacks the privileges for this, sessions log in with that account and
+//! the shard cannot take part in distributed transactions. The reason is cached and reported.
 //!
-//! Fencing ([`Setup::lock_account`]) and this agree without clocks: the account is made *before* it
-//! is read whether the incarnation is dead, and it is marked dead *before* its accounts are listed
-//! and locked. So either the account is found and locked, or its maker finds itself dead.
+//! Setup and fencing ([`Setup::lock_account`]) need no clocks: the account is created *before* the
+//! dead mark is read, and the mark is set *before* the accounts are listed and locked. So either
+//! fencing finds and locks the account, or its creator finds itself dead.
 
 use crate::{
     account::{self, account_name},
@@ -26,26 +26,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long setting up a shard may take, all in all.
+/// Timeout for the whole setup of a shard.
 const SETUP_PATIENCE: Duration = Duration::from_secs(8);
-/// A failure is not tried again for so long.
+/// How long a failure is cached before a retry.
 const FAILURE_KEPT: Duration = Duration::from_secs(1);
-/// Nor is what somebody must change on the server first.
+/// How long a problem that needs a change on the server is cached.
 const OBSTACLE_KEPT: Duration = Duration::from_secs(15);
-/// A server's settings are believed for so long.
+/// How long a successful check of a server's settings is cached.
 const READY_KEPT: Duration = Duration::from_secs(10);
 
-/// Why sessions cannot log in to a shard now.
+/// Why sessions cannot log in to a shard.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetupError {
-    /// There is no incarnation.
+    /// The proxy has no current incarnation.
     #[error("this proxy has no lease from the metadata service")]
     NoLease,
-    /// Others have declared the incarnation dead on that shard.
-    #[error("the incarnation {0} of this proxy is fenced there; it needs a new lease")]
+    /// Another proxy has marked the incarnation dead on the shard.
+    #[error("this proxy's incarnation {0} is fenced on the shard; the proxy needs a new lease")]
     Fenced(Incarnation),
-    /// The shard did not do it.
-    #[error("it could not be set up: {0}")]
+    /// A setup step failed.
+    #[error("shard setup failed: {0}")]
     Failed(String),
 }
 
@@ -55,34 +55,34 @@ impl From<ControlError> for SetupError {
     }
 }
 
-/// Whether a shard may take part in transactions over several shards.
+/// Whether a shard may take part in distributed transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
-    /// It may.
+    /// The shard meets all requirements.
     Ready,
-    /// It may not, for this reason: what is missing, and what it must be.
+    /// The shard is excluded; the text names the unmet requirement.
     NotReady(Arc<str>),
 }
 
-/// What setting up came to.
+/// The result of setting up a shard.
 #[derive(Clone, Debug)]
 struct Prepared {
     login: Login,
-    /// Why the shard takes no part in transactions over several shards.
+    /// Why the shard cannot take part in distributed transactions; `None` if it can.
     obstacle: Option<Arc<str>>,
 }
 
-/// The incarnation and its password.
+/// The current incarnation and its password.
 pub(super) struct Mine {
     pub(super) incarnation: Incarnation,
     pub(super) password: String,
 }
 
-/// One shard.
+/// The setup state of one shard.
 #[derive(Debug, Default)]
 struct Entry {
     known: Mutex<Known>,
-    /// Held by the one who is at work.
+    /// Held by the task that is running the setup or the readiness check.
     working: tokio::sync::Mutex<()>,
 }
 
@@ -92,7 +92,7 @@ struct Known {
     readiness: Option<Kept<Readiness>>,
 }
 
-/// Something that holds for one incarnation on one server.
+/// A cached value that is valid for one incarnation on one server.
 #[derive(Debug)]
 struct Kept<T> {
     incarnation: Incarnation,
@@ -108,7 +108,7 @@ impl<T> Kept<T> {
     }
 }
 
-/// Sets shards up, and knows which are ready.
+/// Sets up shards and caches their readiness.
 pub struct Setup {
     control: Arc<Control>,
     pools: Arc<PoolSet>,
@@ -123,7 +123,7 @@ impl std::fmt::Debug for Setup {
 }
 
 impl Setup {
-    /// For these pools, whose sessions log in as it says from the first [`Setup::begin`] on.
+    /// Creates the setup for `pools`. It provides their logins from the first [`Setup::begin`] on.
     pub fn new(pools: Arc<PoolSet>) -> Arc<Self> {
         let control = Arc::new(Control::new(pools.clone()));
         Setup::over(control, pools)
@@ -134,21 +134,24 @@ impl Setup {
         Arc::new(Setup { control, pools, mine, shards })
     }
 
-    /// A lease was taken: to be called before sessions may run statements under it. Connections
-    /// of the incarnation before are closed when they come back.
+    /// Starts an incarnation; call it before sessions run statements under a new lease. Connections
+    /// of the previous incarnation are closed when they are returned.
     ///
     /// # Errors
-    /// The system gives no random bytes.
+    /// The system's random source failed.
     pub fn begin(self: &Arc<Self>, incarnation: Incarnation) -> Result<(), SetupError> {
-        let password = account::random_password()
-            .ok_or_else(|| SetupError::Failed("the system gives no random bytes".into()))?;
+        let password = account::random_password().ok_or_else(|| {
+            SetupError::Failed(
+                "cannot generate a password: the system's random source failed".into(),
+            )
+        })?;
         let logins: Arc<dyn Logins> = self.clone();
         self.pools.set_logins(Arc::downgrade(&logins));
         self.change(Some(Arc::new(Mine { incarnation, password })));
         Ok(())
     }
 
-    /// The lease is over: sessions get no connections until the next.
+    /// Ends the incarnation. Sessions get no connections until the next lease.
     pub fn end(&self) {
         self.change(None);
     }
@@ -159,16 +162,15 @@ impl Setup {
         self.pools.retire_connections(None);
     }
 
-    /// The incarnation, while there is one.
+    /// The current incarnation, if any.
     pub fn incarnation(&self) -> Option<Incarnation> {
         self.mine.load().as_ref().map(|mine| mine.incarnation)
     }
 
-    /// Sets shards up one after the other, before somebody waits for it. What fails is tried again
-    /// when it is needed.
+    /// Sets up shards one by one ahead of their first use. A failed setup is retried on demand.
     pub async fn warm(&self, shards: impl IntoIterator<Item = ShardId>) {
         for shard in shards {
-            // Whoever needs the shard is told.
+            // The error is reported to the first session that needs the shard.
             let _ = self.ensure(shard).await;
         }
     }
@@ -186,15 +188,15 @@ impl Setup {
             return known;
         }
         let done = tokio::time::timeout(SETUP_PATIENCE, self.prepare(shard, &mine)).await;
-        let late = || Err(SetupError::Failed(format!("no end within {SETUP_PATIENCE:?}")));
+        let late = || Err(SetupError::Failed(format!("timed out after {SETUP_PATIENCE:?}")));
         let done = done.unwrap_or_else(|_| late());
         let incarnation = mine.incarnation;
         match &done {
             Ok(Prepared { obstacle: Some(reason), .. }) => {
-                tracing::warn!(%shard, %incarnation, %reason, "no transactions over several shards");
+                tracing::warn!(%shard, %incarnation, %reason, "shard cannot take part in distributed transactions");
             }
-            Ok(_) => tracing::debug!(%shard, %incarnation, "the shard is set up"),
-            Err(error) => tracing::warn!(%shard, %incarnation, %error, "a shard is not set up"),
+            Ok(_) => tracing::debug!(%shard, %incarnation, "shard is set up"),
+            Err(error) => tracing::warn!(%shard, %incarnation, %error, "cannot set up a shard"),
         }
         let kept = Kept { incarnation, server, at: Instant::now(), value: done.clone() };
         let before = entry.known.lock().prepared.replace(kept);
@@ -237,8 +239,8 @@ impl Setup {
         Ok(prepared)
     }
 
-    /// Whether the shard may take part in transactions over several shards. `has_replicas`: the
-    /// catalog knows some, connected or not.
+    /// Checks whether a shard may take part in distributed transactions. `has_replicas` says
+    /// whether the catalog lists replicas, connected or not.
     pub async fn readiness(&self, shard: ShardId, has_replicas: bool) -> Readiness {
         let prepared = match self.ensure(shard).await {
             Ok(prepared) => prepared,
@@ -264,7 +266,9 @@ impl Setup {
                 None => Readiness::Ready,
                 Some(reason) => Readiness::NotReady(reason.into()),
             },
-            Err(error) => Readiness::NotReady(format!("its settings are unknown: {error}").into()),
+            Err(error) => {
+                Readiness::NotReady(format!("cannot read the server's settings: {error}").into())
+            }
         };
         let incarnation = mine.incarnation;
         let kept = Kept { incarnation, server, at: Instant::now(), value: value.clone() };
@@ -291,14 +295,14 @@ impl Setup {
     }
 }
 
-/// The accounts of incarnations, for fencing. Those of one incarnation may be several: its proxy
-/// came from several hosts, or by socket and by TCP.
+/// Account operations for fencing. An incarnation has several accounts if its proxy connected from
+/// several hosts, or over both a socket and TCP.
 impl Setup {
-    /// Marks the incarnation dead on a shard and locks its accounts there, so that no new
-    /// connection of it logs in. To be followed by killing those that are left.
+    /// Marks the incarnation dead on a shard and locks its accounts there, which blocks new logins.
+    /// The caller must then kill its remaining connections.
     ///
     /// # Errors
-    /// Not all of it may have been done: it is to be repeated.
+    /// The work may be incomplete and must be retried.
     pub async fn lock_account(
         &self,
         shard: ShardId,
@@ -315,7 +319,7 @@ impl Setup {
         Ok(())
     }
 
-    /// Drops the accounts of an incarnation that is fenced everywhere.
+    /// Drops the accounts of an incarnation that is fenced on all shards.
     ///
     /// # Errors
     /// As [`Setup::lock_account`].

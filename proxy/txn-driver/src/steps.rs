@@ -1,5 +1,5 @@
-//! The steps of setting up one shard, over one control connection: tables, the incarnation's
-//! account, its registration. What decides when is in [`crate::setup`].
+//! The steps that set up one shard over one control connection: create the tables, create the
+//! incarnation's account, and register the incarnation.
 
 use crate::{
     account::{self, Account, account_name, grant_for, missing_privileges},
@@ -12,59 +12,59 @@ use shardline_model::{id::Incarnation, sql::quote_string};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
 use std::time::{Duration, Instant};
 
-/// Accounts of incarnations on one server at most, and hosts of one.
+/// Maximum number of incarnation accounts on a server, and of hosts per incarnation.
 pub(super) const ACCOUNTS_MAX: usize = 10_000;
 
-/// The servers' numbers for a database and a table that are not there.
+/// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
 const UNKNOWN_DATABASE: u16 = 1049;
 const NO_SUCH_TABLE: u16 = 1146;
-/// CREATE USER of an account that is there.
+/// ER_CANNOT_USER: CREATE USER found an existing account.
 const CANNOT_USER: u16 = 1396;
 const SYNTAX: u16 = 1064;
-/// A binlog of statements at an isolation level that takes rows.
+/// The binlog format is STATEMENT, but the isolation level requires row logging.
 const NEEDS_ROWS: u16 = 1665;
-/// Whether commits wait for replicas, and how many there are, in both families' words.
+/// Reads the semi-sync status and replica count, under their MySQL and MariaDB names.
 const ACKNOWLEDGING: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
      ('Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients', \
      'Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients')";
-/// Between two looks for a replica.
+/// Polling interval while waiting for a replica.
 const LISTENERS_PAUSE: Duration = Duration::from_millis(20);
-/// Lock waits, deadlocks, and servers that are full or going down: no matter of privileges.
+/// Transient errors, unrelated to privileges: lock waits, deadlocks, a full or stopping server.
 const PASSING: [u16; 6] = [1205, 1213, 1040, 1053, 1317, 1927];
 
-/// Why a step was not done.
+/// Why a setup step failed.
 pub(super) enum StepError {
-    /// The server refuses it to the configured account.
+    /// The server does not permit the step for the configured account.
     Refused(String),
-    /// Nothing can be said or done now.
+    /// Setup cannot continue at this time.
     Ended(SetupError),
 }
 
-/// Setting up one shard, over one connection.
+/// The setup of one shard over one connection.
 pub(super) struct Steps<'a> {
     pub(super) connection: &'a mut ControlConnection,
     pub(super) mine: &'a Mine,
 }
 
 impl Steps<'_> {
-    /// Runs all steps. Returns the account's privileged role, if it is restricted, and what keeps
-    /// the shard from distributed transactions, if anything does.
+    /// Runs all steps. Returns the account's privileged role, if it is restricted, and the reason
+    /// why the shard cannot take part in distributed transactions, if there is one.
     pub(super) async fn run(mut self) -> Result<(Option<String>, Option<String>), StepError> {
         let version = make_tables(self.connection).await;
         let version =
-            version.map_err(|error| self.refusal("make its tables in _shardline", error))?;
+            version.map_err(|error| self.refusal("create the _shardline tables", error))?;
         let (role, missing) = self.make_account().await?;
         self.register().await?;
         let obstacle = if version > SCHEMA_VERSION {
             Some(format!(
-                "its tables in _shardline are of version {version}, made by a newer Shardline, and \
-                 this proxy knows version {SCHEMA_VERSION}: upgrade this proxy"
+                "the _shardline tables have version {version}, from a newer Shardline, but this \
+                 proxy supports version {SCHEMA_VERSION}; upgrade this proxy"
             ))
         } else {
             (!missing.is_empty()).then(|| {
                 format!(
-                    "the configured account lacks {} there, without which a proxy that has died \
-                     cannot be fenced and its transactions not undone: grant it",
+                    "the backend account lacks {}, which is needed to fence a failed proxy and \
+                     undo its transactions; grant the missing privileges",
                     missing.join(", ")
                 )
             })
@@ -76,11 +76,11 @@ impl Steps<'_> {
     /// the configured account lacks.
     async fn make_account(&mut self) -> Result<(Option<String>, Vec<&'static str>), StepError> {
         let incarnation = self.mine.incarnation;
-        let what = format!("make the account {}", account_name(incarnation));
+        let what = format!("create account {}", account_name(incarnation));
         let current = self.ask("SELECT CURRENT_USER()", &what).await?;
         let current = first(current).as_deref().and_then(Account::parse);
         let current = current.ok_or_else(|| {
-            StepError::Refused("the server does not say who the configured account is".into())
+            StepError::Refused("cannot determine the backend account from CURRENT_USER()".into())
         })?;
         let login = self.ask("SHOW CREATE USER CURRENT_USER()", &what).await?;
         let login = account::Login::parse(&first(login).unwrap_or_default());
@@ -106,16 +106,16 @@ impl Steps<'_> {
         };
         for sql in given {
             if let Err(error) = on_accounts(self.connection, &sql).await {
-                let error = self.refusal(&format!("{what} with its privileges"), error);
-                // Sessions must not log in with less than they had. A failure here is no
-                // matter: what is left may do nothing that the configured account may not.
+                let error = self.refusal(&format!("{what} and grant its privileges"), error);
+                // Sessions must not log in with partial privileges. If the drop fails, the
+                // remaining account still has no privilege that the configured account lacks.
                 let drop = format!("DROP USER {}", account.quoted());
                 let _ = on_accounts(self.connection, &drop).await;
                 return Err(error);
             }
         }
         let found = accounts(self.connection, incarnation).await;
-        found.map_err(|error| self.refusal("read mysql.user, to find accounts", error))?;
+        found.map_err(|error| self.refusal("read mysql.user", error))?;
         Ok((role, missing_privileges(&grants, &current)))
     }
 
@@ -133,7 +133,8 @@ impl Steps<'_> {
         let plan = restricted::plan(grants, configured, account, has_partial_revokes);
         let Some(Restriction { role, role_sql, account_sql }) = plan else {
             tracing::warn!(
-                "the backend account has its privileges through roles, so sessions' connections keep all of them"
+                "cannot restrict the privileges of session connections: the backend account gets \
+                 its privileges through roles"
             );
             return Ok(None);
         };
@@ -144,7 +145,7 @@ impl Steps<'_> {
                 Err(StepError::Refused(reason)) => {
                     tracing::warn!(
                         reason,
-                        "sessions' connections keep all privileges of the backend account"
+                        "session connections keep all privileges of the backend account"
                     );
                     return Ok(None);
                 }
@@ -154,11 +155,11 @@ impl Steps<'_> {
         Ok(Some((role, account_sql)))
     }
 
-    /// What is granted to the configured account itself. MySQL adds what its active roles may
-    /// do, so none is active meanwhile.
+    /// Reads the configured account's direct grants. MySQL would include the privileges of active
+    /// roles, so they are deactivated meanwhile.
     async fn own_grants(&mut self, what: &str) -> Result<Vec<String>, StepError> {
         let roles = first(self.ask("SELECT CURRENT_ROLE()", what).await?);
-        // MySQL says NONE, or quoted names with hosts; MariaDB NULL, or one name unquoted.
+        // MySQL returns NONE or quoted names with hosts; MariaDB returns NULL or one bare name.
         let roles = roles.filter(|roles| roles.contains('@'));
         if roles.is_some() {
             self.ask("SET ROLE NONE", what).await?;
@@ -170,17 +171,17 @@ impl Steps<'_> {
         Ok(texts(grants).into_iter().flatten().flatten().collect())
     }
 
-    /// The row by which fencing and deciding know of the incarnation. It is read after the account
-    /// was made; see the file's head.
+    /// Inserts the incarnation's row and reads its dead mark. This must follow the creation of the
+    /// account, so that either fencing finds the account or this read finds the mark.
     async fn register(&mut self) -> Result<(), StepError> {
         let incarnation = self.mine.incarnation;
-        let what = "register an incarnation";
+        let what = "register the proxy's incarnation";
         self.ask(&sql::register(incarnation), what).await?;
         let read = format!("SELECT dead FROM _shardline.incarnation WHERE id = {}", incarnation.0);
         match first(self.ask(&read, what).await?).as_deref() {
             Some("0") => Ok(()),
             Some(_) => {
-                // Its own login fails with it, so a failure changes nothing.
+                // Best effort: the error below already keeps this incarnation from logging in.
                 if let Ok(accounts) = accounts(self.connection, incarnation).await {
                     for account in accounts {
                         let lock = format!("ALTER USER {} ACCOUNT LOCK", account.quoted());
@@ -189,7 +190,9 @@ impl Steps<'_> {
                 }
                 Err(StepError::Ended(SetupError::Fenced(incarnation)))
             }
-            None => Err(StepError::Ended(SetupError::Failed("its registration is gone".into()))),
+            None => Err(StepError::Ended(SetupError::Failed(
+                "the incarnation's row is missing from _shardline.incarnation".into(),
+            ))),
         }
     }
 
@@ -198,16 +201,16 @@ impl Steps<'_> {
         asked.map_err(|error| self.refusal(what, error))
     }
 
-    /// What a failed step means. A server's message may repeat a part of the statement.
+    /// Classifies a failed step. Redacts the password, since server errors may quote the SQL.
     fn refusal(&self, what: &str, error: ControlError) -> StepError {
         let text = error.to_string().replace(&self.mine.password, "...");
         match error.number() {
             Some(NEEDS_ROWS) => {
-                StepError::Refused("its binlog_format is STATEMENT and must be ROW".into())
+                StepError::Refused("binlog_format is STATEMENT but must be ROW".into())
             }
             Some(number) if !PASSING.contains(&number) => StepError::Refused(format!(
-                "the configured account cannot {what} there ({text}): it needs CREATE USER, and \
-                 all its privileges WITH GRANT OPTION"
+                "the backend account cannot {what} ({text}); it needs CREATE USER, and all its \
+                 privileges WITH GRANT OPTION"
             )),
             Some(_) | None => {
                 StepError::Ended(SetupError::Failed(format!("cannot {what}: {text}")))
@@ -216,9 +219,9 @@ impl Steps<'_> {
     }
 }
 
-/// Runs a statement on accounts. While such a one commits MySQL lets nobody log in, and MariaDB answers no question about
-/// rights. Where commits wait for replicas, and none is there, these could not come to acknowledge it, nor be told to, and
-/// nothing would ever go on: it has to wait for them first.
+/// Runs an account statement, first waiting for a semi-sync replica if commits need one. While such
+/// a statement commits, MySQL blocks all logins and MariaDB blocks privilege lookups. No replica
+/// could then connect, or be configured, to acknowledge it, and the server would hang.
 pub(super) async fn on_accounts(
     connection: &mut ControlConnection,
     sql: &str,
@@ -226,14 +229,16 @@ pub(super) async fn on_accounts(
     let deadline = Instant::now() + PATIENCE;
     while is_alone(texts(connection.query(ACKNOWLEDGING).await?)) {
         if Instant::now() >= deadline {
-            return Err(ControlError::Unreachable("no replica acknowledges commits".into()));
+            return Err(ControlError::Unreachable(
+                "no semisynchronous replica is connected to acknowledge commits".into(),
+            ));
         }
         tokio::time::sleep(LISTENERS_PAUSE).await;
     }
     connection.query(sql).await
 }
 
-/// Whether commits wait for replicas, and none is there.
+/// Whether semi-sync is on and no replica is connected.
 fn is_alone(status: Vec<Vec<Option<String>>>) -> bool {
     let says = |name: &str, value: &str| {
         status.iter().any(|row| {
@@ -244,8 +249,8 @@ fn is_alone(status: Vec<Vec<Option<String>>>) -> bool {
     says("_status", "ON") && says("_clients", "0")
 }
 
-/// Makes the tables, or those of the versions that are missing; the version that is there then.
-/// Each statement may be repeated, by several at once too.
+/// Creates the `_shardline` tables, or applies their missing versions, and returns the resulting
+/// version. Every statement is idempotent and may run concurrently.
 pub(super) async fn make_tables(connection: &mut ControlConnection) -> Result<u32, ControlError> {
     let version = match connection.query(sql::READ_VERSION).await {
         Ok(rows) => first(rows).and_then(|text| text.parse().ok()).unwrap_or(0),
@@ -260,7 +265,7 @@ pub(super) async fn make_tables(connection: &mut ControlConnection) -> Result<u3
     Ok(version.max(SCHEMA_VERSION))
 }
 
-/// The accounts of an incarnation on a server.
+/// Lists an incarnation's accounts on a server.
 pub(super) async fn accounts(
     connection: &mut ControlConnection,
     incarnation: Incarnation,
@@ -271,7 +276,7 @@ pub(super) async fn accounts(
     Ok(hosts.map(|host| Account::of(incarnation, &host)).collect())
 }
 
-/// The first of these statements that the server understands.
+/// Runs the first statement, or the second if the first is a syntax error on this server.
 pub(super) async fn one_of(
     connection: &mut ControlConnection,
     statements: &[&str; 2],

@@ -1,7 +1,7 @@
-//! Branches of aborted transactions that cannot be undone, since somebody has changed their rows around
-//! the proxies or their binlog is gone: what is known of them, and what an operator decides.
+//! Stuck branches: branches of aborted transactions that cannot be compensated, because their rows
+//! were changed directly on a shard or their binlog is gone. An operator must resolve them.
 //!
-//! Their keys stay locked. Each proxy finds them by itself, so each can show and resolve them.
+//! Their keys stay locked. Each proxy finds them independently, so any can list and resolve them.
 
 use parking_lot::Mutex;
 use shardline_binlog::undo::Subject;
@@ -13,72 +13,72 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// Stuck branches that are kept in mind. Others are found again when there is room.
+/// Maximum number of tracked stuck branches. Others are rediscovered when there is room.
 const STUCK_MAX: usize = 1_024;
-/// After this time it is tried again: the row may be what it was again.
+/// Interval between compensation retries; the rows may match again by then.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// The longest text of an image.
+/// Maximum length of a row image as text, in bytes.
 const TEXT_MAX: usize = 2_048;
 
-/// A row that differs from what the branch made of it.
+/// A row that differs from what the branch wrote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckRow {
     /// `database.table`.
     pub table: String,
-    /// Its primary key.
+    /// The row's primary key.
     pub key: String,
-    /// As the transaction left it; None when it deleted the row.
+    /// The row as the transaction left it; `None` if it deleted the row.
     pub(crate) expected: Option<String>,
-    /// As it is; None when there is no such row.
+    /// The current row; `None` if it does not exist.
     pub(crate) found: Option<String>,
-    /// Why it cannot be undone.
+    /// Why the change cannot be undone.
     pub reason: String,
 }
 
 /// A stuck branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StuckBranch {
-    /// The transaction, which is aborted.
+    /// The aborted transaction.
     pub xid: Xid,
-    /// The branch.
+    /// The branch's shard.
     pub shard: ShardId,
-    /// Where the decision is.
+    /// The shard that records the decision.
     pub anchor: ShardId,
-    /// All branches.
+    /// All branches of the transaction.
     pub branches: Vec<ShardId>,
-    /// Why.
+    /// Why the branch cannot be compensated.
     pub reason: String,
-    /// The first of its rows that differ.
+    /// The first few rows that differ.
     pub rows: Vec<StuckRow>,
-    /// How many of its changes cannot be undone; 0 when none could be looked at.
+    /// The number of changes that cannot be undone; 0 if none could be examined.
     pub(crate) differing: usize,
-    /// Since when this proxy knows.
+    /// When this proxy discovered the stuck branch.
     pub since: SystemTime,
 }
 
-/// What an operator decides about a stuck branch.
+/// How an operator resolves a stuck branch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
     /// Leave all rows as they are.
     Keep,
-    /// Put all rows back as they were before the transaction, over what others have written.
+    /// Restore all rows to their state before the transaction, overwriting later writes.
     Restore,
-    /// Undo the changes whose rows nobody has changed, leave the others as they are.
+    /// Undo the changes to rows that were not modified since, and leave the other rows.
     Merge,
 }
 
-/// What came of it.
+/// The result of resolving a stuck branch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unstuck {
-    /// Changes that were undone or overwritten.
+    /// The number of changes that were undone or overwritten.
     pub undone: usize,
-    /// Changes that were left.
+    /// The number of changes that were left in place.
     pub kept: usize,
 }
 
-/// A word is none of the choices.
+/// A string that is not a valid [`Choice`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is none of keep, restore and merge")]
+#[error("invalid choice {0:?}: expected keep, restore or merge")]
 pub struct ChoiceError(String);
 
 impl FromStr for Choice {
@@ -115,20 +115,20 @@ fn shortened(mut text: String) -> String {
     text
 }
 
-/// All stuck branches that this proxy knows.
+/// The stuck branches that this proxy knows of.
 #[derive(Debug, Default)]
 pub struct StuckBranches {
     known: Mutex<BTreeMap<(Xid, ShardId), (StuckBranch, Instant)>>,
 }
 
 impl StuckBranches {
-    /// Whether it was found stuck a moment ago.
+    /// Whether the branch was found stuck within the last [`RETRY_AFTER`].
     pub(super) fn is_fresh(&self, xid: Xid, shard: ShardId) -> bool {
         let known = self.known.lock();
         known.get(&(xid, shard)).is_some_and(|(_, tried)| tried.elapsed() < RETRY_AFTER)
     }
 
-    /// Keeps one in mind. True when it is new.
+    /// Records a stuck branch. Returns true if it was not tracked before.
     pub(super) fn add(
         &self,
         names: Names<'_>,
@@ -157,32 +157,32 @@ impl StuckBranches {
         since.is_none()
     }
 
-    /// It is not stuck any more.
+    /// Removes a branch that is no longer stuck.
     pub(super) fn remove(&self, xid: Xid, shard: ShardId) {
         self.known.lock().remove(&(xid, shard));
     }
 
-    /// Forgets those of a shard that are not among its branches any more.
+    /// Removes the shard's entries whose xid is not in `there`.
     pub(super) fn retain(&self, shard: ShardId, there: &BTreeSet<Xid>) {
         self.known.lock().retain(|(xid, on), _| *on != shard || there.contains(xid));
     }
 
-    /// One of them.
+    /// Looks up a stuck branch.
     pub fn get(&self, xid: Xid, shard: ShardId) -> Option<StuckBranch> {
         self.known.lock().get(&(xid, shard)).map(|(branch, _)| branch.clone())
     }
 
-    /// Their transactions, all of them aborted.
+    /// The xids of all stuck branches; each of these transactions is aborted.
     pub fn xids(&self) -> BTreeSet<Xid> {
         self.known.lock().keys().map(|(xid, _)| *xid).collect()
     }
 
-    /// All of them.
+    /// Lists the stuck branches.
     pub fn all(&self) -> Vec<StuckBranch> {
         self.known.lock().values().map(|(branch, _)| branch.clone()).collect()
     }
 
-    /// How many rows are stuck.
+    /// The number of stuck rows, counting at least one per branch.
     pub(super) fn rows(&self) -> usize {
         self.known.lock().values().map(|(branch, _)| branch.differing.max(1)).sum()
     }

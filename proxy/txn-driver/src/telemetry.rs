@@ -1,4 +1,4 @@
-//! Metrics of what follows a decision: undecided transactions, compensations, stuck rows.
+//! Metrics for distributed commits, in-doubt transactions, compensation and stuck rows.
 
 use metrics::{Counter, Gauge, counter, gauge};
 use shardline_model::guard::GuardState;
@@ -8,7 +8,7 @@ use shardline_txn::{
 };
 use std::time::Duration;
 
-/// Handles, made once.
+/// Metric handles, created once.
 pub(crate) struct Telemetry {
     undecided: Gauge,
     oldest: Gauge,
@@ -47,7 +47,7 @@ impl Default for Telemetry {
 }
 
 impl Telemetry {
-    /// A branch was settled, or was not.
+    /// Counts an attempt to resolve a branch.
     pub(super) fn settled(&self, settlement: Settlement) {
         match settlement {
             Settlement::Done => self.settled_done.increment(1),
@@ -56,7 +56,7 @@ impl Telemetry {
         }
     }
 
-    /// A COMMIT over several shards was answered.
+    /// Counts a distributed COMMIT by its outcome.
     pub(super) fn answered(&self, outcome: &Outcome) {
         match outcome {
             Outcome::Committed => self.committed.increment(1),
@@ -65,29 +65,29 @@ impl Telemetry {
         }
     }
 
-    /// So many commits are under way, and so many are still to be forgotten.
+    /// Sets the numbers of commits in progress and of commits not yet forgotten.
     pub(super) fn ledger(&self, committing: usize, unforgotten: usize) {
         self.committing.set(committing as f64);
         self.unforgotten.set(unforgotten as f64);
     }
 
-    /// So many row changes were undone.
+    /// Counts compensated row changes.
     pub(super) fn undone(&self, rows: usize) {
         self.undone.increment(rows as u64);
     }
 
-    /// So many rows are stuck now.
+    /// Sets the number of stuck rows.
     pub(super) fn stuck_rows(&self, rows: usize) {
         self.stuck_rows.set(rows as f64);
     }
 
-    /// So many transactions are undecided, the oldest for so long.
+    /// Sets the number of in-doubt transactions and the age of the oldest.
     pub(super) fn undecided(&self, count: usize, oldest: Duration) {
         self.undecided.set(count as f64);
         self.oldest.set(oldest.as_secs_f64());
     }
 
-    /// A resolver came to an end.
+    /// Counts a resolver run by its result.
     pub(super) fn resolved(&self, resolution: Resolution) {
         let end = match resolution {
             Resolution::Committed => "committed",
@@ -100,7 +100,7 @@ impl Telemetry {
     }
 }
 
-/// What the cluster says of proxies that are gone, and of guards; every proxy shows the same.
+/// Cluster-wide gauges of proxy incarnations and guards; every proxy reports the same values.
 pub(crate) struct ClusterGauges {
     live: Gauge,
     ended: Gauge,
@@ -127,14 +127,14 @@ impl Default for ClusterGauges {
 }
 
 impl ClusterGauges {
-    /// How many incarnations live, wait to be fenced, and are fenced and kept.
+    /// Sets the numbers of incarnations that are live, awaiting fencing, and fenced but retained.
     pub(crate) fn incarnations(&self, live: usize, ended: usize, fenced: usize) {
         self.live.set(live as f64);
         self.ended.set(ended as f64);
         self.fenced.set(fenced as f64);
     }
 
-    /// How many databases have a guard in this state; those that are off are not counted.
+    /// Sets the number of databases whose guard is in `state`. `Off` is not counted.
     pub(crate) fn guards(&self, state: GuardState, count: usize) {
         match state {
             GuardState::Off => {}

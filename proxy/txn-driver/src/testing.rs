@@ -1,5 +1,5 @@
-//! What follows a decision, for tests on real servers: settling, resolving, and what an operator does
-//! about stuck branches. Only in builds with the feature `fault-points`.
+//! Exposes recovery, compensation and the resolution of stuck branches to tests on real servers.
+//! Built only with the `fault-points` feature.
 
 use crate::{control::Control, forget::Ledgers, resolve::Recovery, settle::Settler};
 use shardline_backend::PoolSet;
@@ -18,7 +18,7 @@ use shardline_txn::{
 };
 use std::sync::Arc;
 
-/// One proxy's part in compensation.
+/// One proxy's recovery and compensation components.
 pub struct Compensation {
     control: Arc<Control>,
     ledgers: Arc<Ledgers>,
@@ -30,18 +30,18 @@ pub struct Compensation {
 pub struct Stuck {
     /// The transaction.
     pub xid: Xid,
-    /// The branch.
+    /// The branch's shard.
     pub shard: ShardId,
-    /// Why.
+    /// Why the branch cannot be compensated.
     pub reason: String,
-    /// How many of its changes cannot be undone.
+    /// The number of changes that cannot be undone.
     pub differing: usize,
-    /// Of the first rows: table, key, expected image, found image.
+    /// The first few rows that differ: table, key, expected image, current image.
     pub rows: Vec<[String; 4]>,
 }
 
 impl Compensation {
-    /// Over the shards of these pools.
+    /// Creates the components for the shards of `pools`.
     pub fn new(pools: &Arc<PoolSet>) -> Self {
         let control = Arc::new(Control::new(pools.clone()));
         let ledgers = Arc::new(Ledgers::new(control.clone()));
@@ -50,13 +50,13 @@ impl Compensation {
         Compensation { control, ledgers, recovery }
     }
 
-    /// Scans all shards and forgets what is committed, until shutdown.
+    /// Scans all shards and forgets committed transactions, until shutdown.
     pub fn run(&self, shutdown: &Shutdown) {
         tokio::spawn(self.recovery.clone().run(shutdown.clone()));
         tokio::spawn(self.ledgers.clone().run(shutdown.clone()));
     }
 
-    /// Settles one branch.
+    /// Fences or compensates one branch.
     pub async fn settle(&self, names: Names<'_>, shard: ShardId) -> Settlement {
         self.recovery.settler.settle(names, shard).await
     }
@@ -66,18 +66,18 @@ impl Compensation {
         self.recovery.resolve(undecided, anchor_thread).await
     }
 
-    /// Begins a commit of an incarnation.
+    /// Allocates an xid under `incarnation`.
     pub fn begin(&self, incarnation: Incarnation) -> Option<Xid> {
         self.ledgers.set_incarnation(Some(incarnation));
         self.ledgers.begin()
     }
 
-    /// A commit was decided so.
+    /// Records a commit decision.
     pub fn committed(&self, committed: Committed) {
         self.ledgers.committed(committed);
     }
 
-    /// How many are undecided, and how many are to be forgotten.
+    /// Returns the numbers of in-doubt transactions and of committed ones not yet forgotten.
     pub fn sizes(&self) -> (usize, usize) {
         self.ledgers.sizes()
     }
@@ -107,10 +107,10 @@ impl Compensation {
         .collect()
     }
 
-    /// What an operator decides: keep, restore or merge. Changes undone, and left.
+    /// Applies `keep`, `restore` or `merge`. Returns the numbers of changes undone and kept.
     ///
     /// # Errors
-    /// Why it was not done.
+    /// The reason why the choice was not applied.
     pub async fn unstick(
         &self,
         xid: Xid,
@@ -122,10 +122,10 @@ impl Compensation {
         done.map(|done| (done.undone, done.kept)).map_err(|error| error.to_string())
     }
 
-    /// Whether a transaction over several shards may write a table.
+    /// Checks whether a distributed transaction may write a table.
     ///
     /// # Errors
-    /// What a client is told.
+    /// The message that a client would receive.
     pub async fn undoable(
         &self,
         catalog: &Catalog,

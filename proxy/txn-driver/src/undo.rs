@@ -1,8 +1,8 @@
-//! Undoes a branch's changes in a local transaction that is open: all of them at once, or those that
-//! still can be with a list of the others, or whatever the rows are now.
+//! Undoes a branch's changes inside an open local transaction, in one of three modes: all or
+//! nothing, only the rows that still match (listing the others), or overwriting every row.
 //!
-//! Nothing here commits. Whoever waits for a row that must be undone waits for somebody who has written
-//! on rows that never were: such a connection of a proxy is killed.
+//! Nothing here commits. A transaction that locks a row to be undone has written on top of aborted
+//! data, so its connection is killed if it belongs to a proxy.
 
 use crate::{
     anchor::number,
@@ -23,31 +23,31 @@ use std::{
     time::Duration,
 };
 
-/// Changes that are planned at once.
+/// Maximum number of changes planned at once.
 const PLANNED_MAX: usize = 64;
-/// Bytes of statements that are sent at once, unless one alone has more.
+/// Maximum bytes of statements per packet, unless a single statement is larger.
 const PACKET_BYTES: usize = 1 << 20;
-/// When a statement takes longer, it is looked whom it waits for.
+/// How long a packet runs before its blockers are looked up.
 const LOOK_AFTER: Duration = Duration::from_millis(50);
-/// Rows that are listed with their images.
+/// Maximum number of rows listed with their images.
 pub(super) const ROWS_LISTED_MAX: usize = 16;
-/// What a packet may be larger than its statements.
+/// Bytes reserved for a packet's overhead beyond its statements.
 const STATEMENT_ROOM: usize = 4_096;
 
-/// Errors after which the same may succeed: lock waits, deadlocks, full disks, read-only servers, killed
-/// or stopping ones. Any other error of an undo statement is about its row.
+/// Transient errors: lock waits, deadlocks, full disks, read-only or stopping servers, and kills.
+/// Any other error of an undo statement is attributed to its row.
 const PASSING: [u16; 20] = [
     1205, 1213, 1021, 1037, 1038, 1040, 1041, 1053, 1114, 1180, 1290, 1317, 1792, 1836, 1927, 1969,
     3024, 3100, 3572, 1020,
 ];
 
-/// Why an undo did not come to an end.
+/// Why an undo did not complete.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Trouble {
-    /// It may succeed later.
+    /// A transient failure.
     #[error(transparent)]
     Later(#[from] ControlError),
-    /// It cannot succeed as things are.
+    /// A failure that a retry alone cannot fix.
     #[error("{0}")]
     Never(String),
 }
@@ -58,7 +58,7 @@ impl From<UndoError> for Trouble {
     }
 }
 
-/// One branch's undo.
+/// The undo of one branch.
 pub(super) struct Undo<'a> {
     pub(super) control: &'a Control,
     pub(super) shard: ShardId,
@@ -68,18 +68,18 @@ pub(super) struct Undo<'a> {
     pub(super) packet_max: usize,
 }
 
-/// What could be undone and what could not.
+/// The result of undoing only the rows that still match.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     pub(super) undone: usize,
-    /// Changes whose rows are not what the branch made of them.
+    /// The number of changes whose rows differ from what the branch wrote.
     pub(super) differing: usize,
-    /// The first of their rows.
+    /// The first few rows that differ.
     pub(super) rows: Vec<StuckRow>,
 }
 
 impl<'u> Undo<'u> {
-    /// Undoes all changes. False when a row differs; then the transaction is to be rolled back.
+    /// Undoes all changes. Returns false if a row differs; the caller must then roll back.
     pub(super) async fn all(&self, connection: &mut ControlConnection) -> Result<bool, Trouble> {
         let mut end = self.changes.len();
         while end > 0 {
@@ -98,8 +98,8 @@ impl<'u> Undo<'u> {
         Ok(true)
     }
 
-    /// Undoes the changes whose rows still are what the branch made of them; a row that differs is
-    /// left as it is now, with all that the branch did to it before.
+    /// Undoes the changes whose rows still match what the branch wrote. A row that differs is left
+    /// as it is, including the branch's earlier changes to it.
     pub(super) async fn matching(
         &self,
         connection: &mut ControlConnection,
@@ -110,7 +110,7 @@ impl<'u> Undo<'u> {
             let subject = undo::subject(change, &self.lookup())?;
             let key = (subject.table.clone(), subject.key.clone());
             let reason = if left.contains(&key) {
-                "it was changed again later".to_owned()
+                "a later change to the same row cannot be undone".to_owned()
             } else {
                 let statements = self.plan(std::slice::from_ref(change))?;
                 send(connection, "SAVEPOINT shardline_undo").await?;
@@ -136,7 +136,7 @@ impl<'u> Undo<'u> {
         Ok(survey)
     }
 
-    /// Puts every row back as it was before, whatever it is now.
+    /// Restores every row's before image, whatever its current value.
     pub(super) async fn overwrite(
         &self,
         connection: &mut ControlConnection,
@@ -173,7 +173,7 @@ impl<'u> Undo<'u> {
         self.packet_max.saturating_sub(STATEMENT_ROOM) / 2
     }
 
-    /// Runs statements with their verifications: whether each did what it must, and why not.
+    /// Runs statements and their verifications. Returns whether all succeeded and, if not, why.
     async fn run(
         &self,
         connection: &mut ControlConnection,
@@ -204,13 +204,13 @@ impl<'u> Undo<'u> {
                 Part::Plain | Part::Lock | Part::Decisive | Part::Commit => result.affected == 1,
             };
             if !fits {
-                return Ok((false, "it is not what the transaction made of it".to_owned()));
+                return Ok((false, "the row differs from what the transaction wrote".to_owned()));
             }
         }
         Ok((true, String::new()))
     }
 
-    /// Runs a packet, and kills the proxies' connections that it waits for meanwhile.
+    /// Runs a packet, killing any proxy connections that block it.
     async fn patiently(
         &self,
         connection: &mut ControlConnection,
@@ -228,12 +228,12 @@ impl<'u> Undo<'u> {
         }
     }
 
-    /// Kills the connections of proxies that hold what `thread` waits for.
+    /// Kills the proxy connections that hold locks that `thread` waits for.
     async fn kill_blockers(&self, thread: u32) {
         let waits = match self.control.lock_waits(self.shard).await {
             Ok(waits) => waits,
             Err(error) => {
-                tracing::debug!(shard = %self.shard, %error, "cannot ask whom an undo waits for");
+                tracing::debug!(shard = %self.shard, %error, "cannot find the transactions that block compensation");
                 return;
             }
         };
@@ -242,16 +242,18 @@ impl<'u> Undo<'u> {
         for blocker in blockers {
             match self.control.kill_writer(self.shard, blocker.into(), is_incarnation).await {
                 Ok(true) => {
-                    tracing::warn!(shard = %self.shard, thread = blocker, "killed a writer that an undo waited for");
+                    tracing::warn!(shard = %self.shard, thread = blocker, "killed a connection that blocked compensation");
                 }
                 Ok(false) => {}
-                Err(error) => tracing::debug!(shard = %self.shard, %error, "cannot kill it"),
+                Err(error) => {
+                    tracing::debug!(shard = %self.shard, %error, "cannot kill a connection that blocks compensation")
+                }
             }
         }
     }
 }
 
-/// The first of two to end, if that is the work.
+/// Returns the result of `work`, or `None` if `other` finishes first.
 async fn until<T>(work: impl Future<Output = T>, other: impl Future<Output = ()>) -> Option<T> {
     tokio::select! {
         biased;
@@ -264,13 +266,13 @@ fn is_passing(number: u16) -> bool {
     PASSING.contains(&number)
 }
 
-/// Whether an account is that of a proxy's incarnation.
+/// Whether `user` is the account of a proxy incarnation.
 fn is_incarnation(user: &str) -> bool {
     let number = user.strip_prefix("shardline-");
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
-/// How many statements go in the next packet.
+/// The number of statements that fit in the next packet; at least 1.
 fn batch_length(statements: &[UndoStatement]) -> usize {
     let mut bytes = 0;
     let fits = |statement: &&UndoStatement| {

@@ -1,12 +1,12 @@
-//! The commit barrier: what an asker does next, and how long somebody waits behind it. Pure and
-//! without memory, as [`crate::guard`]: what is so is in the catalog and in the metadata service.
+//! The commit barrier: the requester's next step, and how long a blocked statement waits. Pure and
+//! stateless: all state is in the catalog and the metadata service.
 //!
-//! While it stands and all proxies admit commits by a catalog that has it, every commit that is
-//! still under way was asked for before, so of no two of them has one ended before the other
-//! began. Snapshots that are opened now may show any of them and lack any: no order is broken.
-//! `docs/decisions/0017` has the argument. No clock is trusted: whoever waits too long takes
-//! the barrier away, by a change that fails if it is another one; the asker ends it by the same
-//! change, and only if that succeeds was the barrier there all the time.
+//! While the barrier is up and every proxy admits commits by a catalog that contains it, every
+//! commit still in progress was requested earlier. Those commits are all concurrent, so snapshots
+//! opened now may include any subset of them without violating real-time order. See
+//! `docs/internals/commit-protocol.md` for the proof. No clock is trusted: a waiter that times out
+//! releases the barrier with a compare-and-set that fails on any other barrier. The requester ends
+//! it with the same change, and only that change's success proves that it was up throughout.
 
 use crate::{
     guard::{Holder, Lagging, lagging},
@@ -18,56 +18,56 @@ use shardline_model::{
 };
 use std::time::Duration;
 
-/// How long somebody waits behind one barrier before taking it away.
+/// How long a statement waits behind one barrier before releasing it.
 pub const RELEASE_AFTER: Duration = Duration::from_millis(500);
-/// How long somebody waits behind barriers in all: only if none can be taken away.
+/// Maximum total wait behind barriers; reached only if they cannot be released.
 pub const HELD_MAX: Duration = Duration::from_secs(3);
-/// How long an asker lets its barrier stand without all proxies having it. Less than
-/// [`RELEASE_AFTER`] together with [`OPEN_WITHIN`], so that a barrier is seldom taken away.
+/// How long a requester waits for all proxies to enforce its barrier. Together with [`OPEN_WITHIN`]
+/// it is less than [`RELEASE_AFTER`], so waiters seldom release a barrier.
 pub const CLOSE_WITHIN: Duration = Duration::from_millis(200);
-/// How long snapshots may take to be opened behind it.
+/// How long opening the snapshots under a barrier may take.
 pub const OPEN_WITHIN: Duration = Duration::from_millis(250);
-/// How long nobody asks for one after one was there, so that what it held up goes on.
+/// Delay after a barrier before the next is requested, so that blocked statements can run.
 pub const REST: Duration = Duration::from_millis(10);
-/// The same for whoever asked for that one: others come first.
+/// The delay for the proxy that requested the last barrier; longer, so that others go first.
 pub const OWN_REST: Duration = Duration::from_millis(20);
 
-/// What is so. The barrier was read first, the rest later, and the metadata service had its epoch by
-/// then: a lease that is missing here has begun after it, with a catalog that is no older.
+/// The observed state. The barrier is read first, and the rest from a metadata service that has
+/// reached its epoch. A lease missing here therefore began later, with a catalog at least as new.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
-    /// The last epoch at which somebody did not follow a barrier of this asker; 0 if all did.
+    /// The epoch at which this requester last gave up a barrier on a lagging proxy; 0 if never.
     pub in_vain: Epoch,
-    /// What stands in it.
+    /// The catalog's barrier, if any.
     pub barrier: Option<Barrier>,
     /// Every live lease, with the epoch by which its proxy admits commits.
     pub holders: &'a [Holder],
-    /// An incarnation whose lease is over and that is not fenced on every shard, if any.
+    /// An incarnation whose lease has ended and that is not yet fenced on every shard, if any.
     pub unfenced: Option<Incarnation>,
 }
 
-/// What an asker does next.
+/// A requester's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Somebody's barrier stands: wait until it does not.
+    /// Another barrier is up; wait for it to end.
     Queue,
-    /// Not now: this one would not hold up its commits. Before one's barrier stands, nobody waits
-    /// behind anything meanwhile.
+    /// Wait: this proxy or incarnation might not block its commits. If the requester's barrier is
+    /// not up yet, the wait blocks no statements.
     Wait(Lagging),
-    /// Ask for the barrier.
+    /// Request the barrier.
     Raise,
-    /// Open snapshots, then end it.
+    /// Open the snapshots, then end the barrier.
     Open,
-    /// One's barrier was taken away.
+    /// The requester's barrier was released by a waiter.
     Lost,
 }
 
-/// Decides; `mine` is the epoch of one's own barrier.
+/// Decides the next step. `mine` is the epoch of the requester's own barrier, if it raised one.
 pub fn next(seen: &Observation<'_>, mine: Option<Epoch>, rules: Rules) -> Next {
     let lagging = |since| lagging(seen.holders, seen.unfenced, since);
     match (mine, seen.barrier) {
         (None, Some(_)) => Next::Queue,
-        // Who has not got past that would not follow another one either.
+        // A proxy that still lags behind that epoch would not enforce a new barrier either.
         (None, None) => lagging(seen.in_vain).map_or(Next::Raise, Next::Wait),
         (Some(mine), Some(Barrier { since, .. })) if since == mine => match lagging(mine) {
             Some(lagging) if rules.keeps(Rule::BarrierBeforeSnapshots) => Next::Wait(lagging),
@@ -77,24 +77,24 @@ pub fn next(seen: &Observation<'_>, mine: Option<Epoch>, rules: Rules) -> Next {
     }
 }
 
-/// Whether snapshots are of one moment: all were opened before the barrier was to be ended, and it
-/// was there to be ended.
+/// Whether the snapshots are consistent: all were opened before the requester began to end the
+/// barrier, and the barrier was still up when it did.
 pub fn counts(opened_in_time: bool, ended: bool, rules: Rules) -> bool {
     opened_in_time && (ended || !rules.keeps(Rule::BarrierStoodToTheEnd))
 }
 
-/// What somebody does whom the catalog holds up.
+/// The next step of a statement that the catalog blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Held {
-    /// Waits so long at most, and looks again.
+    /// Wait at most this long, then check again.
     Wait(Duration),
-    /// Takes away what holds it up, if it is still the same.
+    /// Release the block, if it is still the same one.
     Release,
-    /// Gives up.
+    /// Fail the statement.
     GiveUp,
 }
 
-/// Decides after waiting behind this one, and behind all of them, for so long.
+/// Decides the next step from the time spent behind the current block and behind all blocks.
 pub fn held(behind_this: Duration, in_all: Duration) -> Held {
     if in_all >= HELD_MAX {
         return Held::GiveUp;

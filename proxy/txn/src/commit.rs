@@ -1,11 +1,11 @@
-//! What the coordinator of a commit and its driver say to each other.
+//! The commands and events exchanged between a commit's coordinator and its driver.
 
 use crate::outcome::{AbortAnswer, Outcome, Settlement};
 use shardline_model::id::ShardId;
 use smallvec::SmallVec;
 use std::time::Instant;
 
-/// Who takes part. At least one branch: one written shard alone is committed as it is.
+/// The shards of a commit. There is at least one branch: a single written shard commits locally.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participants {
     /// The first shard written.
@@ -14,131 +14,130 @@ pub struct Participants {
     pub branches: SmallVec<[ShardId; 4]>,
     /// Shards only read from.
     pub readers: SmallVec<[ShardId; 4]>,
-    /// Those of all whose foreign locks must be looked for from aside. The other written ones' own
-    /// packets do.
+    /// The participants whose lock check must run on a control connection. The other written shards
+    /// run the check in their own packets.
     pub checks: SmallVec<[ShardId; 4]>,
 }
 
-/// What the driver is to do. What has an event is answered by exactly one, late or not;
-/// the driver bounds each in time.
+/// An instruction to the driver. A command that names events is answered by exactly one of them,
+/// possibly late; the driver applies a timeout to each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Look from aside whether the transaction stands on locks of others there: the check packet
-    /// on another connection, and the anchors of what it finds -> [`Event::Checked`]. The anchor
-    /// need not look itself any more.
+    /// Check for conflicting locks on a control connection, and query the anchors of their holders
+    /// -> [`Event::Checked`]. The decide packet then needs no check of its own on that shard.
     Check(ShardId),
-    /// The prepare packet, on the branch's own connection -> [`Event::Prepared`],
+    /// Send the prepare packet on the branch's own connection -> [`Event::Prepared`],
     /// [`Event::PrepareFailed`], [`Event::PrepareLocked`].
     Prepare(ShardId),
-    /// The same for a branch, with the locks that it is to take -> [`Event::HoldersAsked`]. Those
-    /// of committed transactions are taken over by the next prepare.
+    /// Like [`Command::Check`] for a branch, including the locks that it will take ->
+    /// [`Event::HoldersAsked`]. The next prepare takes over the locks of committed holders.
     AskHolders(ShardId),
-    /// COMMIT on a reader's own connection -> [`Event::ReaderEnded`]. Its read locks were
-    /// held until all of the transaction's locks were: two-phase locking is kept.
+    /// Send COMMIT on a read-only participant's connection -> [`Event::ReaderEnded`]. Its read
+    /// locks were held until the transaction had all its locks, which preserves two-phase locking.
     EndReader(ShardId),
-    /// The decide packet on the anchor's own connection -> [`Event::Decided`],
+    /// Send the decide packet on the anchor's own connection -> [`Event::Decided`],
     /// [`Event::DecideLocked`], [`Event::DecideFailed`].
     Decide,
     /// Roll back on the participant's own connection, or close it. No event.
     Rollback(ShardId),
-    /// The abort packet on a new connection to the anchor -> [`Event::Abort`].
+    /// Send the abort packet to the anchor on a control connection -> [`Event::Abort`].
     InsertAborted,
     /// Kill the backend connection that held the anchor's transaction, unless it is waiting
     /// for a replica's acknowledgement -> [`Event::Killed`].
     KillAnchor,
-    /// Settle a branch of the aborted transaction, on a new connection -> [`Event::Settled`].
+    /// Fence or compensate a branch, on a control connection -> [`Event::Settled`].
     Settle(ShardId),
-    /// [`Event::Time`] is wanted at this time, or later. A later wake-up replaces it.
+    /// Deliver [`Event::Time`] at or after this time. The next `WakeAt` replaces this one.
     WakeAt(Instant),
-    /// Answer the client. Once.
+    /// Report the outcome to the client. Issued once.
     Answer(Outcome),
-    /// Something that must not be was seen; the driver raises the alarm.
+    /// Raise an alarm for a condition that should never occur.
     Alarm(Alarm),
-    /// The end: no more events are needed, later ones are ignored.
+    /// The commit is finished; later events are ignored.
     Finish(Ending),
 }
 
-/// What must not be.
+/// A condition that should never occur.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alarm {
-    /// The `gtx` row says COMMITTED, and this coordinator never decided so.
+    /// The `gtx` row says COMMITTED, although this coordinator never decided to commit.
     CommittedByAnother,
-    /// A branch cannot be undone: its rows were changed around the proxies.
+    /// A branch cannot be compensated: its rows were changed directly on the shard.
     Stuck(ShardId),
 }
 
-/// What becomes of the transaction's rows.
+/// The state in which the coordinator leaves the transaction's protocol rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Committed: to be forgotten.
+    /// Committed; the rows can be forgotten.
     Committed,
-    /// Aborted, and every branch settled. The tombstone stays.
+    /// Aborted, with every branch resolved. The tombstone (the ABORTED `gtx` row) remains.
     Aborted,
-    /// Aborted before any branch could have committed: there is no row of it anywhere.
+    /// Aborted before any branch could have committed, so no shard has a row for it.
     NeverPrepared,
-    /// Recovery takes it from here.
+    /// Unfinished; recovery takes over.
     HandedOver,
 }
 
-/// Whether a branch whose prepare failed may have committed all the same.
+/// Whether a branch whose prepare failed may have committed anyway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BranchFate {
-    /// It has not, and will not: an error before its COMMIT, or the packet never left.
+    /// The branch never commits: a statement before COMMIT failed, or the packet was not sent.
     Uncommitted,
-    /// It has, or may yet: no answer, or an error of COMMIT itself.
+    /// The branch may have committed or may still commit: no response, or COMMIT itself failed.
     Unknown,
 }
 
-/// Why the decide packet was not answered by OK.
+/// Why the decide packet did not return OK.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecideFailure {
-    /// The packet never left, or the server refused what precedes its COMMIT.
+    /// The packet was not sent, or a statement before its COMMIT failed.
     Uncommitted,
-    /// Sent and not answered, or an error of COMMIT itself.
+    /// The packet was sent but got no response, or COMMIT itself failed.
     Unknown,
 }
 
-/// What the transactions whose locks were met have come to.
+/// The state of the transactions that hold conflicting locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holders {
     /// All committed, or their locks are gone.
     Free,
-    /// One is undecided, or aborted and not yet undone, or could not be asked.
+    /// A holder is in doubt, is aborted but not yet compensated, or could not be looked up.
     Held,
 }
 
-/// What came of a command.
+/// An input to the coordinator, usually the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The client says COMMIT. First, once.
+    /// The client sent COMMIT. The first event, delivered once.
     Begin,
-    /// Answer to [`Command::Check`].
+    /// The result of [`Command::Check`].
     Checked(ShardId, Holders),
-    /// The branch has committed.
+    /// The branch has committed locally.
     Prepared(ShardId),
-    /// The branch has not answered OK.
+    /// The prepare packet did not return OK.
     PrepareFailed(ShardId, BranchFate),
     /// A lock of another transaction stopped the prepare packet before its COMMIT.
     PrepareLocked(ShardId),
-    /// Answer to [`Command::AskHolders`].
+    /// The result of [`Command::AskHolders`].
     HoldersAsked(ShardId, Holders),
-    /// A reader's COMMIT was answered by OK (true) or not.
+    /// A read-only participant's COMMIT returned OK (true) or failed (false).
     ReaderEnded(ShardId, bool),
     /// The decision is durable.
     Decided,
     /// A lock of another transaction stopped the decide packet before its COMMIT.
     DecideLocked,
-    /// It was not answered by OK.
+    /// The decide packet did not return OK.
     DecideFailed(DecideFailure),
-    /// Answer to [`Command::InsertAborted`].
+    /// The result of [`Command::InsertAborted`].
     Abort(AbortAnswer),
-    /// The connection was killed, or was gone, or could not be.
+    /// The connection was killed, was already gone, or could not be killed.
     Killed,
-    /// Answer to [`Command::Settle`].
+    /// The result of [`Command::Settle`].
     Settled(ShardId, Settlement),
     /// Time has passed.
     Time,
-    /// This proxy's lease is over: others resolve what it leaves.
+    /// This proxy's lease has ended; other proxies resolve what it leaves behind.
     Fenced,
 }
 

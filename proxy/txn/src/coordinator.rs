@@ -1,16 +1,16 @@
-//! The coordinator of one distributed commit, from the client's COMMIT to its answer. Pure:
-//! the driver does what the commands say, on the shards, and reports what came of it.
+//! The coordinator of one distributed commit, from the client's COMMIT to the response. No I/O: the
+//! driver executes its commands on the shards and reports the results.
 //!
 //! ```text
-//! Preparing --all prepared, no foreign locks--> Deciding --OK--> committed
-//!     | ^-------a foreign lock on the anchor------|  |  \--no answer--> Asking --COMMITTED--> committed
+//! Preparing --all prepared, no lock conflict--> Deciding --OK--> committed
+//!     | ^-------lock conflict on the anchor-------|  |  \--no reply---> Asking --COMMITTED--> committed
 //!     | any failure                                  | refused            | ABORTED, or inserted it
 //!     v                                              v                    v
 //!  Aborting ------------ABORTED is on the anchor---------------------> Settling --> aborted
 //! ```
 //!
-//! Each participant's foreign locks are looked for by its own packet where that can see what is
-//! committed by now; elsewhere from aside, a branch's before it prepares.
+//! A participant's lock check runs in its own packet if that can see the latest commits. Otherwise
+//! it runs on a control connection; for a branch, before the branch prepares.
 
 use crate::{
     commit::{
@@ -24,23 +24,23 @@ use shardline_model::id::ShardId;
 use smallvec::{SmallVec, smallvec};
 use std::time::{Duration, Instant};
 
-/// How long the branches may take to commit, all in all.
+/// Timeout for all branches to prepare.
 pub const PREPARE_PATIENCE: Duration = Duration::from_secs(5);
-/// How long the anchor may take to answer the decision before it is asked on another connection.
+/// Timeout for the decide packet, after which the anchor is queried on another connection.
 pub const DECIDE_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a branch waits for another transaction's lock on one of its keys.
 pub const LOCK_PATIENCE: Duration = Duration::from_millis(500);
-/// How long the outcome is sought before the client is told that it is unknown.
+/// How long to query for the decision before reporting an unknown outcome to the client.
 pub const UNKNOWN_AFTER: Duration = Duration::from_secs(5);
-/// How long the client's answer waits for the branches of an aborted transaction to be undone.
+/// How long the response to the client waits for an aborted transaction to be compensated.
 pub const SETTLE_PATIENCE: Duration = Duration::from_secs(1);
-/// The pause before something is tried again.
+/// Delay before a retry.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BranchState {
     Preparing,
-    /// Waiting for another transaction's lock; when to ask again, and until when.
+    /// Waiting for another transaction's lock, with the next retry time and the deadline.
     Locked {
         again: Option<Instant>,
         until: Instant,
@@ -59,8 +59,8 @@ pub(crate) enum ReaderState {
     Ended,
 }
 
-/// A look for foreign locks on the anchor or a reader: under way, or to be repeated at a time, until
-/// when; or none was found.
+/// The lock check of the anchor or a read-only participant: running or awaiting its retry at
+/// `again`, with the deadline `until`; or passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckState {
     Looking { again: Option<Instant>, until: Instant },
@@ -76,13 +76,13 @@ pub(crate) enum Phase {
     Deciding {
         until: Instant,
     },
-    /// Certainly aborted; the anchor is to learn it.
+    /// The transaction is certain to abort; ABORTED is being recorded on the anchor.
     Aborting {
         why: Why,
         until: Instant,
         again: Option<Instant>,
     },
-    /// The decision was sent and not answered.
+    /// The decide packet was sent, but its result is unknown.
     Asking {
         until: Instant,
         again: Option<Instant>,
@@ -95,7 +95,7 @@ pub(crate) enum Phase {
     Done,
 }
 
-/// The machine. See the file's head.
+/// The state machine of one distributed commit.
 #[derive(Debug)]
 pub struct Coordinator {
     xid: Xid,
@@ -108,10 +108,10 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator that waits for [`Event::Begin`].
+    /// Creates a coordinator that waits for [`Event::Begin`].
     ///
     /// # Panics
-    /// Without a branch, or when a shard takes part twice.
+    /// If there is no branch, or a shard takes part twice.
     pub fn new(xid: Xid, participants: Participants, rules: Rules) -> Self {
         let Participants { anchor, branches, readers, checks } = participants;
         assert!(!branches.is_empty(), "one written shard needs no coordinator");
@@ -129,17 +129,17 @@ impl Coordinator {
         }
     }
 
-    /// The transaction.
+    /// The transaction's id.
     pub fn xid(&self) -> Xid {
         self.xid
     }
 
-    /// Whether [`Command::Finish`] was given.
+    /// Whether [`Command::Finish`] was issued.
     pub fn is_done(&self) -> bool {
         self.phase == Phase::Done
     }
 
-    /// One step. Never fails; events that come too late change nothing.
+    /// Handles one event. Never fails; an event that arrives too late is ignored.
     pub fn step(&mut self, now: Instant, event: Event) -> Commands {
         match event {
             Event::Begin => self.begin(now),
@@ -193,7 +193,7 @@ impl Coordinator {
         commands
     }
 
-    /// The row locks are still held, so what was found free stays free.
+    /// Handles a check result. The row locks are still held, so keys found free stay free.
     fn checked(&mut self, now: Instant, shard: ShardId, holders: Holders) -> Commands {
         let Phase::Preparing { .. } = self.phase else { return Commands::new() };
         let Some((_, state)) = self.checks.iter_mut().find(|(checked, _)| *checked == shard) else {
@@ -218,7 +218,7 @@ impl Coordinator {
         }
     }
 
-    /// Looks again for foreign locks, where it is time.
+    /// Repeats the lock checks that are due.
     fn look_again(&mut self, now: Instant) -> Commands {
         let mut commands = Commands::new();
         let due = |again: &mut Option<Instant>| again.take_if(|again| now >= *again).is_some();
@@ -295,7 +295,7 @@ impl Coordinator {
                 self.turn(shard, BranchState::Preparing, state);
                 self.abort(now, why)
             }
-            // Its connection still holds the branch's own transaction.
+            // The branch's connection still has its local transaction open.
             Phase::Deciding { .. }
             | Phase::Aborting { .. }
             | Phase::Asking { .. }
@@ -324,7 +324,7 @@ impl Coordinator {
         let BranchState::Locked { until, .. } = *state else { return Commands::new() };
         match holders {
             Holders::Free => {
-                // Another holder may come before: `until` is not kept, the phase's end bounds it.
+                // Another holder may come first; drop `until` and rely on the phase's deadline.
                 *state = BranchState::Preparing;
                 smallvec![Command::Prepare(shard)]
             }
@@ -339,8 +339,8 @@ impl Coordinator {
         }
     }
 
-    /// From here on the outcome is ABORTED, as nobody but this machine could have made it
-    /// COMMITTED, and it has not or its attempt has certainly failed.
+    /// Aborts. The outcome is certain: only this coordinator can decide COMMITTED, and it has
+    /// either not tried or definitely failed.
     fn abort(&mut self, now: Instant, why: Why) -> Commands {
         let mut commands = Commands::new();
         commands.push(Command::Rollback(self.anchor));
@@ -383,7 +383,7 @@ impl Coordinator {
         smallvec![Command::Answer(Outcome::Committed), Command::Finish(Ending::Committed)]
     }
 
-    /// The anchor's packet has met a foreign lock: it is waited for as from aside.
+    /// Handles a lock conflict in the decide packet by polling on a control connection.
     fn decide_locked(&mut self, now: Instant) -> Commands {
         let Phase::Deciding { .. } = self.phase else { return Commands::new() };
         let until = now + PREPARE_PATIENCE;
@@ -402,8 +402,8 @@ impl Coordinator {
         }
     }
 
-    /// The decision may be on the anchor, or on its way there. Inserting ABORTED finds out,
-    /// and stops a decision that has not arrived: `gtx`'s primary key lets one in.
+    /// The decision may be on the anchor or still in flight. Inserting ABORTED reveals a recorded
+    /// decision and blocks a late one, because the primary key of `gtx` admits only one row.
     fn ask(&mut self, now: Instant) -> Commands {
         let close = Command::Rollback(self.anchor);
         if !self.rules.keeps(Rule::LostDecisionIsUnknown) {
@@ -458,8 +458,8 @@ impl Coordinator {
         matches!(self.phase, Phase::Asking { .. })
     }
 
-    /// ABORTED is durable: every branch that is not certainly uncommitted is undone, or
-    /// fenced so that it cannot commit later.
+    /// Once ABORTED is durable, resolves every branch that is not certainly uncommitted: it is
+    /// compensated, or fenced so that it cannot commit later.
     fn settle(&mut self, now: Instant, why: Why) -> Commands {
         let until = now + SETTLE_PATIENCE;
         self.phase = Phase::Settling { why, until };
@@ -506,7 +506,7 @@ impl Coordinator {
             Phase::Preparing { until } if now >= until => self.abort(now, Why::Slow),
             Phase::Preparing { .. } => self.look_again(now),
             Phase::Deciding { until } if now >= until => self.ask(now),
-            // The outcome is known, so the client need not wait for the anchor.
+            // The outcome is certain, so the client need not wait for the anchor.
             Phase::Aborting { why, until, .. } if now >= until => {
                 self.hand_over(Outcome::Aborted(why))
             }
@@ -560,7 +560,7 @@ impl Coordinator {
         }
     }
 
-    /// The next time at which this machine wants to be asked.
+    /// Requests a wake-up at the next deadline or retry time.
     fn wake(&self) -> Commands {
         let at = match self.phase {
             Phase::Preparing { until } => {

@@ -1,12 +1,12 @@
-//! Fencing of one dead incarnation: afterwards, on each shard, no connection of it can do
-//! anything any more. Pure. Each incarnation has its own account on the servers, so this
-//! needs no clock and costs live proxies nothing.
+//! The state machine that fences a dead incarnation, after which none of its connections can act on
+//! any shard. No I/O. Each incarnation has its own account on the servers, so fencing needs no
+//! clock and costs live proxies nothing.
 //!
-//! It begins when the metadata service has ended the lease, for good. On each shard by
-//! itself: the account is locked (no new connections), its connections are killed until
-//! none is left (a connection that is committing is killed only after its commit, so
-//! "killed" is not "gone"), and then the `dead_incarnation` row is written: the proof, and
-//! what a process reads that wakes up late and makes its account again.
+//! Fencing starts once the metadata service has permanently ended the lease. On each shard
+//! independently, it locks the account to block new connections, kills connections until none is
+//! left (one that is committing dies only after its commit, so "killed" is not "gone"), and then
+//! sets `incarnation.dead`. A process that wakes up late and recreates its account reads that mark,
+//! which the driver therefore also sets before it locks the account.
 
 use shardline_model::id::{Incarnation, ShardId};
 use std::{
@@ -14,37 +14,37 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The pause before a shard is tried again.
+/// Delay before a shard is retried.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// What the driver is to do, with the supervisor's account. Each is answered by one event.
+/// An instruction to the driver, run with the configured account. Each step yields one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// `ALTER USER ... ACCOUNT LOCK` (or no such account) -> [`Event::Locked`].
+    /// Run `ALTER USER ... ACCOUNT LOCK`, if the account exists -> [`Event::Locked`].
     LockAccount(ShardId),
-    /// Kill all connections of the account, then count them, and those that are still
-    /// logging in, in the process list -> [`Event::Remaining`].
+    /// Kill the account's connections, then count those left in the process list, including any
+    /// that are still authenticating -> [`Event::Remaining`].
     KillConnections(ShardId),
-    /// Insert the `dead_incarnation` row -> [`Event::MarkedDead`].
+    /// Set `dead` in the incarnation's row -> [`Event::MarkedDead`].
     MarkDead(ShardId),
-    /// [`Event::Time`] is wanted at this time.
+    /// Deliver [`Event::Time`] at this time.
     WakeAt(Instant),
-    /// Fenced on every shard.
+    /// The incarnation is fenced on every shard.
     Finish,
 }
 
-/// What came of a command.
+/// An input to the state machine, usually the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// First, once; the lease is over.
+    /// The lease has ended. The first event, delivered once.
     Begin,
-    /// The account is locked there.
+    /// The account is locked on this shard.
     Locked(ShardId),
-    /// So many connections of it are left there.
+    /// This many of the incarnation's connections remain on this shard.
     Remaining(ShardId, u32),
-    /// The row is there, durable.
+    /// The dead mark is durable on this shard.
     MarkedDead(ShardId),
-    /// The shard did not do what was asked.
+    /// A command failed on this shard.
     Failed(ShardId),
     /// Time has passed.
     Time,
@@ -56,13 +56,13 @@ enum Step {
     Killing,
     Marking,
     Fenced,
-    /// To be tried again from the beginning.
+    /// Restart from the first step at this time.
     Waiting(Instant),
-    /// To be killed again.
+    /// Kill the remaining connections again at this time.
     Remaining(Instant),
 }
 
-/// The machine. See the file's head.
+/// The state machine that fences one incarnation.
 #[derive(Debug)]
 pub struct Fencing {
     incarnation: Incarnation,
@@ -70,23 +70,23 @@ pub struct Fencing {
 }
 
 impl Fencing {
-    /// Fences an incarnation on all shards of the catalog. A shard that is added later never
-    /// had its account.
+    /// Creates the state machine for all shards of the catalog. A shard that is added later never
+    /// had the incarnation's account.
     pub fn new(incarnation: Incarnation, shards: impl IntoIterator<Item = ShardId>) -> Self {
         Self { incarnation, shards: shards.into_iter().map(|id| (id, Step::Locking)).collect() }
     }
 
-    /// Who is fenced.
+    /// The incarnation that is being fenced.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// Whether it is fenced on every shard.
+    /// Whether the incarnation is fenced on every shard.
     pub fn is_complete(&self) -> bool {
         self.shards.values().all(|step| *step == Step::Fenced)
     }
 
-    /// One step.
+    /// Handles one event.
     pub fn step(&mut self, now: Instant, event: Event) -> Vec<Command> {
         match event {
             Event::Begin if self.shards.is_empty() => vec![Command::Finish],
@@ -133,7 +133,7 @@ impl Fencing {
         let mut commands = Vec::new();
         for (shard, step) in &mut self.shards {
             match *step {
-                // The server may be another one by now, so the account is locked again.
+                // The server may have been replaced, so lock the account again.
                 Step::Waiting(at) if now >= at => {
                     *step = Step::Locking;
                     commands.push(Command::LockAccount(*shard));

@@ -1,15 +1,14 @@
-//! An incarnation's own transactions: gives out their names, knows which are undecided, and
-//! forgets the committed ones in batches. Pure.
+//! The ledger of an incarnation's own transactions: allocates xids, tracks the in-doubt ones, and
+//! forgets the committed ones in batches. No I/O.
 //!
-//! A committed transaction's locks and branch rows go first, on all its branches; when all
-//! of them have answered, its `gtx` row goes, together with a *watermark*: on this shard
-//! nothing of this incarnation below it is undecided. The abort packet is refused below the
-//! watermark, so a resolver that slept over all this cannot decide the transaction anew. What
-//! is not below the watermark, because an older one is undecided, waits for it.
+//! A committed transaction's lock rows and branch rows are deleted first. Once all its branches
+//! have confirmed that, its `gtx` row is deleted together with raising a *watermark*: on this
+//! shard, no transaction of this incarnation below it is in doubt. The abort packet is rejected
+//! below the watermark, so a resolver that was paused throughout cannot decide the transaction
+//! again. A `gtx` row that is not below the watermark, because an older one is in doubt, waits.
 //!
-//! Only the incarnation itself knows its undecided ones, so only it deletes its `gtx` rows
-//! while it lives; afterwards `sweep.rs` does. The branch rows of a committed transaction
-//! may be deleted by anyone.
+//! Only the incarnation knows its in-doubt transactions, so only it deletes its `gtx` rows while it
+//! is alive; afterwards the sweep does. Any proxy may delete a committed transaction's branch rows.
 
 use crate::{
     lock_key::LockSet,
@@ -23,61 +22,61 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A batch is started when so many are waiting (measured: 2.6-2.9 times cheaper than one by one).
+/// A batch starts when this many are waiting (measured: 2.6-2.9x cheaper than one at a time).
 pub const BATCH_MIN: usize = 50;
-/// The most of one batch.
+/// Maximum number of transactions in a batch.
 pub const BATCH_MAX: usize = 500;
-/// ... or when one has waited so long.
+/// A smaller batch starts once a transaction has waited this long.
 pub const BATCH_AGE: Duration = Duration::from_millis(500);
-/// The most that may be undecided at once. Beyond it no distributed commit begins.
+/// Maximum number of in-doubt transactions. At the limit, no distributed commit begins.
 pub const UNDECIDED_MAX: usize = 65_536;
-/// The most that may wait. What is beyond it keeps its rows until a scan finds them.
+/// Maximum backlog to forget. Further transactions keep their rows until a scan finds them.
 pub const WAITING_MAX: usize = 65_536;
 
 /// A committed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its name.
+    /// The transaction's id.
     pub xid: Xid,
-    /// Where its `gtx` row is.
+    /// The shard that has its `gtx` row.
     pub anchor: ShardId,
-    /// Its branches, and what each had locked.
+    /// Its branches, each with the keys that it locked.
     pub branches: SmallVec<[(ShardId, LockSet); 2]>,
 }
 
-/// What the driver is to do.
+/// An instruction to the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The forget packet of a branch, in one local transaction -> [`Event::Branches`].
+    /// Run a branch's forget packet, as one local transaction -> [`Event::Branches`].
     ForgetBranches {
-        /// Where.
+        /// The branches' shard.
         shard: ShardId,
-        /// What: the lock rows that still carry the xid, then the branch rows.
+        /// The branches whose rows to delete, after the lock rows that still carry their xid.
         branches: Vec<(Xid, LockSet)>,
     },
-    /// The forget packet of an anchor, in one local transaction -> [`Event::Decisions`].
+    /// Run an anchor's forget packet, as one local transaction -> [`Event::Decisions`].
     ForgetDecisions {
-        /// Where.
+        /// The anchor shard.
         anchor: ShardId,
-        /// Which `gtx` rows, COMMITTED all.
+        /// The `gtx` rows to delete; all are COMMITTED.
         xids: Vec<Xid>,
-        /// The watermark.
+        /// The new watermark.
         below: u64,
     },
-    /// [`Event::Time`] is wanted at this time.
+    /// Deliver [`Event::Time`] at this time.
     WakeAt(Instant),
 }
 
-/// What happened.
+/// An input to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Its `gtx` row says COMMITTED.
+    /// The transaction's `gtx` row says COMMITTED.
     Committed(Committed),
-    /// Its `gtx` row says ABORTED, or nothing of it was ever committed anywhere.
+    /// The transaction's `gtx` row says ABORTED, or none of its branches ever committed.
     Aborted(Xid),
-    /// Answer to [`Command::ForgetBranches`]: whether it was done.
+    /// The result of [`Command::ForgetBranches`]: whether it succeeded.
     Branches(ShardId, bool),
-    /// Answer to [`Command::ForgetDecisions`]: whether it was done.
+    /// The result of [`Command::ForgetDecisions`]: whether it succeeded.
     Decisions(ShardId, bool),
     /// Time has passed.
     Time,
@@ -90,25 +89,25 @@ pub(crate) enum Flight {
     Decisions { batch: Vec<Committed>, unanswered: BTreeSet<ShardId> },
 }
 
-/// The machine. See the file's head.
+/// The state machine that tracks one incarnation's transactions until they are forgotten.
 #[derive(Debug)]
 pub struct Ledger {
     incarnation: Incarnation,
     next: u64,
     undecided: BTreeSet<u64>,
     waiting: VecDeque<(Instant, Committed)>,
-    /// Those that could not be forgotten, and when one batch of them is tried again: a shard that is
-    /// away must not be asked without end.
+    /// Transactions that could not be forgotten. One batch of them is retried at `again`, so that
+    /// an unavailable shard is not retried in a tight loop.
     failed: VecDeque<Committed>,
     again: Option<Instant>,
-    /// Those that have no branch any more. Their `gtx` rows wait for the watermark.
+    /// Transactions whose branches are forgotten and whose `gtx` rows wait for the watermark.
     kept: BTreeMap<u64, Committed>,
     flight: Flight,
     rules: Rules,
 }
 
 impl Ledger {
-    /// The ledger of a new incarnation.
+    /// Creates the ledger of a new incarnation.
     pub fn new(incarnation: Incarnation, rules: Rules) -> Self {
         Self {
             incarnation,
@@ -123,9 +122,9 @@ impl Ledger {
         }
     }
 
-    /// The name of a commit that begins now; None when [`UNDECIDED_MAX`] are undecided. Each
-    /// must be ended by [`Event::Committed`] or [`Event::Aborted`]: by its coordinator, or
-    /// when that hands over, by the resolver that this process then starts for it.
+    /// Allocates the xid of a new commit; `None` if [`UNDECIDED_MAX`] are in doubt. Each commit
+    /// must end with [`Event::Committed`] or [`Event::Aborted`], from its coordinator or, after a
+    /// handover, from the resolver that this process starts for it.
     pub fn begin(&mut self) -> Option<Xid> {
         if self.undecided.len() >= UNDECIDED_MAX {
             return None;
@@ -136,12 +135,12 @@ impl Ledger {
         Some(Xid { incarnation: self.incarnation, counter })
     }
 
-    /// How many are undecided, and how many committed ones are to be forgotten.
+    /// Returns the numbers of in-doubt transactions and of committed ones not yet forgotten.
     pub fn sizes(&self) -> (usize, usize) {
         (self.undecided.len(), self.unforgotten())
     }
 
-    /// One step.
+    /// Handles one event.
     pub fn step(&mut self, now: Instant, event: Event) -> Vec<Command> {
         match event {
             Event::Committed(one) => {
@@ -161,7 +160,7 @@ impl Ledger {
         }
     }
 
-    /// Everything below is decided: what is not in `gtx` any more is forgotten.
+    /// Every counter below the watermark is decided, so a missing `gtx` row there was forgotten.
     fn watermark(&self) -> u64 {
         if !self.rules.keeps(Rule::WatermarkGuardsForgotten) {
             return 0;
@@ -204,7 +203,7 @@ impl Ledger {
         self.forget_branches(batch)
     }
 
-    /// Those whose `gtx` rows may go, at most a batch.
+    /// Takes up to one batch of transactions whose `gtx` rows may be deleted.
     fn take_kept(&mut self, below: u64) -> Vec<Committed> {
         let ripe: Vec<_> = self.kept.range(..below).map(|(at, _)| *at).take(BATCH_MAX).collect();
         ripe.into_iter().filter_map(|counter| self.kept.remove(&counter)).collect()
@@ -250,14 +249,14 @@ impl Ledger {
         let again = |one: &Committed| one.branches.iter().any(|(shard, _)| failed.contains(shard));
         let (again, gone): (Vec<_>, Vec<_>) = batch.into_iter().partition(again);
         self.try_again(now, again);
-        // Above the watermark a row must stay: nothing else would refuse a late abort.
+        // A row at or above the watermark must stay: nothing else would reject a late abort.
         let below = self.watermark();
         let guarded = |one: &Committed| {
             one.xid.counter < below || !self.rules.keeps(Rule::WatermarkGuardsForgotten)
         };
         let (mut gone, kept): (Vec<_>, Vec<_>) = gone.into_iter().partition(guarded);
         self.kept.extend(kept.into_iter().map(|one| (one.xid.counter, one)));
-        // Under constant load there is no better time for those that have waited.
+        // Under constant load the ledger is never idle, so include the waiting rows now.
         gone.extend(self.take_kept(below));
         if gone.is_empty() || !self.rules.keeps(Rule::ForgetDecisionLast) {
             return self.start(now);
@@ -269,7 +268,7 @@ impl Ledger {
         let Flight::Decisions { batch, unanswered } = &mut self.flight else { return Vec::new() };
         let mut again = Vec::new();
         if unanswered.remove(&anchor) && !done {
-            // Its branches have nothing left; the packet is idempotent.
+            // The branch rows are already gone, but a full retry is safe: the packet is idempotent.
             again = batch.extract_if(.., |one| one.anchor == anchor).collect();
         }
         let ended = unanswered.is_empty();

@@ -1,12 +1,12 @@
-//! The guard of one database: which change of the catalog comes next. Pure and without memory:
-//! what is so is in the catalog and in the metadata service, so any number of proxies may look
-//! and propose at once, and each change is taken only if the guard is still what was seen.
+//! Decides the next transition of a database's guard. Pure and stateless: all state is in the
+//! catalog and the metadata service, and each transition is a compare-and-set, so any number of
+//! proxies may propose one concurrently.
 //!
-//! Checks cost, so they are sent only while they can matter. They matter from the first
-//! distributed write on, so that waits until no proxy can have an unchecked write on its way:
-//! each has acknowledged the epoch (a statement holds its catalog until its answer, so no
-//! older state is in use there), or is fenced, which kills what it had sent. In the same way
-//! writers stop checking only after no distributed commit can be under way and no lock is left.
+//! Lock checks are costly, so writes run them only while they can matter: from the first
+//! distributed write on. That write waits until no proxy can have an unchecked write in flight.
+//! Each proxy must have acknowledged the epoch (a statement holds its catalog until its response,
+//! so no older state is in use there) or be fenced, which kills what it had sent. Likewise, writers
+//! stop checking only once no distributed commit can be in progress and no lock remains.
 
 use crate::rules::{Rule, Rules};
 use shardline_model::{
@@ -15,78 +15,78 @@ use shardline_model::{
 };
 use std::time::Duration;
 
-/// How long without a distributed commit before the guard goes off.
+/// How long a guard stays on without a distributed commit.
 pub const IDLE_AFTER: Duration = Duration::from_secs(3_600);
-/// How long a distributed write waits for the guard, before 1205. Longer would only add to
-/// the wait: a proxy that cannot acknowledge may be waiting for this transaction's row locks.
+/// How long a distributed write waits for the guard before it fails. A longer wait would not help:
+/// a proxy that cannot acknowledge may be waiting for this transaction's row locks.
 pub const WANT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A live lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// Whose.
+    /// The proxy that holds the lease.
     pub proxy: ProxyId,
-    /// The oldest catalog that it may still use; None when that is not known.
+    /// The oldest catalog that the proxy may still use; `None` if unknown.
     pub acknowledged: Option<Epoch>,
 }
 
-/// What is so. The guard was read first, the rest later, and the metadata service had the
-/// epoch of the guard by then: a lease that is missing here has begun after that epoch, and
-/// no lease begins with an older catalog.
+/// The observed state. The guard is read first, and the rest from a metadata service that has
+/// reached the guard's epoch. A lease missing here therefore began after that epoch, and no lease
+/// begins with an older catalog.
 #[derive(Clone, Copy, Debug)]
 pub struct Observation<'a> {
-    /// The catalog's entry; None when it is off.
+    /// The guard's catalog entry; `None` if the guard is off.
     pub guard: Option<Guard>,
     /// Every live lease.
     pub holders: &'a [Holder],
-    /// An incarnation whose lease is over and that is not fenced on every shard, if any.
+    /// An incarnation whose lease has ended and that is not yet fenced on every shard, if any.
     pub unfenced: Option<Incarnation>,
-    /// Whether somebody waits for distributed writes.
+    /// Whether a session is waiting to run a distributed write.
     pub wanted: bool,
     /// Whether there was no distributed commit for [`IDLE_AFTER`].
     pub idle: bool,
-    /// How many locks and undecided branches are on all shards, counted after [`Next::Count`]
-    /// for this very entry; None when that is not known.
+    /// The number of lock rows and prepared branches on all shards, counted after [`Next::Count`]
+    /// for this same guard entry; `None` if unknown.
     pub left: Option<u64>,
 }
 
-/// What comes next.
+/// The next step for a guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Nothing.
+    /// Do nothing.
     Stay,
-    /// Propose this state, from the entry that was seen; then look again.
+    /// Propose this state, conditional on the observed entry; then observe again.
     Change(GuardState),
-    /// Look again later: somebody may still go by an older state.
+    /// Observe again later: a proxy may still be using an older state.
     Wait(Lagging),
-    /// Count what is left on all shards, and step again with it; on silence look again later.
+    /// Count the locks and branches on all shards and decide again; on failure, retry later.
     Count,
 }
 
-/// Who is waited for.
+/// What a transition is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lagging {
     /// A proxy that has not acknowledged the epoch.
     Proxy(ProxyId),
-    /// An incarnation that is to be fenced.
+    /// An incarnation that is not fenced yet.
     Incarnation(Incarnation),
 }
 
-/// Decides.
+/// Decides the next step for a guard.
 pub fn next(seen: &Observation<'_>, rules: Rules) -> Next {
     let Some(guard) = seen.guard else {
         return if seen.wanted { Next::Change(GuardState::Raising) } else { Next::Stay };
     };
     match guard.state {
         GuardState::Off => Next::Stay,
-        // Also for nobody: Off comes only after On, since locks may be there already.
+        // Proceed even if unwanted: locks may already exist, so Off must come after On.
         GuardState::Raising => match lagging(seen.holders, seen.unfenced, guard.since) {
             Some(lagging) if rules.keeps(Rule::GuardAfterAcknowledgement) => Next::Wait(lagging),
             Some(_) | None => Next::Change(GuardState::On),
         },
         GuardState::On if seen.idle && !seen.wanted => Next::Change(GuardState::Lowering),
         GuardState::On => Next::Stay,
-        // Writers check still, so going back is always right.
+        // Writers are still checking, so returning to On is always safe.
         GuardState::Lowering if seen.wanted => Next::Change(GuardState::On),
         GuardState::Lowering => {
             match (lagging(seen.holders, seen.unfenced, guard.since), seen.left) {
@@ -99,7 +99,7 @@ pub fn next(seen: &Observation<'_>, rules: Rules) -> Next {
     }
 }
 
-/// Who may still go by what was before `since`.
+/// Finds a proxy or incarnation that may still be using a catalog older than `since`.
 pub(super) fn lagging(
     holders: &[Holder],
     unfenced: Option<Incarnation>,
@@ -120,7 +120,7 @@ mod tests {
         Holder { proxy: ProxyId(proxy), acknowledged: acknowledged.map(Epoch) }
     }
 
-    /// All have acknowledged, none is dead, nobody wants anything.
+    /// All proxies have acknowledged, none is dead, and no session wants the guard.
     fn quiet(state: Option<GuardState>) -> Observation<'static> {
         Observation {
             guard: state.map(|state| Guard { state, since: SINCE }),

@@ -1,61 +1,62 @@
-//! Distributed transactions: anchor-last compensation, as pure state machines. Nothing here
-//! does I/O, knows a clock or is async; a driver carries out commands and reports events.
+//! The commit protocol for distributed transactions (anchor-last compensation), as pure state
+//! machines. Nothing here does I/O, reads a clock or is async; a driver executes the commands.
 //!
-//! # The protocol in short
+//! # Protocol summary
 //!
-//! The branches of a transaction stay open until COMMIT. Then every branch but one commits
-//! its data together with a `branch` row and `rlock` rows, which keep other writers off
-//! (*prepare*); when all have, the last shard, the *anchor*, commits its data together with
-//! `gtx(xid, COMMITTED)` (*decide*). Whoever doubts inserts `gtx(xid, ABORTED)`: the primary
-//! key lets one in, and that is the outcome. Branches of an aborted transaction are undone
-//! from their binlog. `docs/decisions` records where this differs from the first sketch.
+//! A transaction's branches stay open until COMMIT. Then every written shard but one commits its
+//! data together with a `branch` row and `rlock` rows, which block other writers (*prepare*). Once
+//! all have, the last shard, the *anchor*, commits its data together with `gtx(xid, COMMITTED)`
+//! (*decide*). Any process in doubt inserts `gtx(xid, ABORTED)`: the primary key admits one row,
+//! and that row is the outcome. The branches of an aborted transaction are compensated from their
+//! binlog. See `docs/internals/commit-protocol.md`.
 //!
-//! # The parts, in reading order
+//! # Modules, in reading order
 //!
-//! | module | what | stepped by |
+//! | Module | Purpose | Driven by |
 //! |---|---|---|
-//! | [`xid`], [`outcome`], [`rules`] | names, decisions and what a missing row means | |
-//! | [`lock_key`] | what a branch locks and what a write must find free | sessions |
-//! | [`commit`], [`coordinator`] | one commit, from COMMIT to the client's answer | a session |
-//! | [`recovery`] | one transaction that somebody left | each proxy |
-//! | [`forget`] | an incarnation's names, undecided ones, forgetting | one for each proxy |
-//! | [`fencing`], [`sweep`] | a dead incarnation | the janitor |
-//! | [`snapshots`] | whether snapshots of several shards show it whole | an `atomic` read |
-//! | [`guard`] | whether writers check | a proxy that wants it moved; the janitor |
-//! | [`barrier`] | the moment of a `strict` read | who reads, and who waits |
-//! | [`sql`] | tables and packets | their drivers |
+//! | [`xid`], [`outcome`], [`rules`] | ids, decisions, and the meaning of a missing row | |
+//! | [`lock_key`] | what a branch locks and what a write must find unlocked | sessions |
+//! | [`commit`], [`coordinator`] | one commit, from COMMIT to the response | a session |
+//! | [`recovery`] | one abandoned transaction | each proxy |
+//! | [`forget`] | an incarnation's xids, in-doubt set and forgetting | each proxy |
+//! | [`fencing`], [`sweep`] | cleanup of a dead incarnation | the janitor |
+//! | [`snapshots`] | whether snapshots show transactions atomically | an `atomic` read |
+//! | [`guard`] | whether writers run lock checks | a proxy that needs them; the janitor |
+//! | [`barrier`] | the consistent snapshot of a `strict` read | readers and blocked statements |
+//! | [`sql`] | tables and multi-statement packets | the drivers |
 //!
-//! # What a driver must see to
+//! # Requirements on a driver
 //!
-//! - **One event for each command that has one**, bounded in time by the driver. What is not
-//!   certain is reported as the uncertain variant: an answer that did not come is
-//!   `BranchFate::Unknown`, `DecideFailure::Unknown`, `AbortAnswer::Unreachable`,
-//!   `Settlement::Failed`. Only an error of a statement before COMMIT, or a packet of which no
-//!   byte was written, is `Uncommitted`. An error of COMMIT itself is `Unknown`.
-//! - **Rollback** of a connection that owes an answer, or whose packet failed half-way and
-//!   cannot be rolled back, is closing it. A connection that still owes an answer at
+//! - **Exactly one event for each command that has one**, within a timeout. Report anything
+//!   uncertain as the uncertain variant: a missing response is `BranchFate::Unknown`,
+//!   `DecideFailure::Unknown`, `AbortAnswer::Unreachable` or `Settlement::Failed`. Only an error of
+//!   a statement before COMMIT, or a packet of which no byte was written, is `Uncommitted`. An
+//!   error of COMMIT itself is `Unknown`.
+//! - **Rollback** closes a connection that has an outstanding response, or whose packet failed
+//!   partway and cannot be rolled back. A connection with an outstanding response at
 //!   `Command::Finish` is closed too.
-//! - **InsertAborted, KillAnchor, Settle, Check** never use the transaction's own
-//!   connections, but control connections ([`sql::CONTROL_SESSION`]).
-//! - **KillAnchor** kills one thread, after it has seen in the process list that the thread
-//!   belongs to the incarnation's account, and not while it waits for a replica's
-//!   acknowledgement: killing that would make visible what a failover loses.
-//! - **Settle** is [`sql::fence_branch`]; on 1062 [`sql::settle_read`], the undoing, and
-//!   [`sql::settle_end`], one local transaction. A writer that holds a row that must be
-//!   undone is killed: it has written on rows that never were, and its own check would
-//!   refuse it. `Stuck` rolls back and changes nothing.
-//! - **Every write checks** ([`lock_key::LockCheck`]) while [`guard::GuardState::checks`],
-//!   after it holds its row locks and before it commits: in its packet when it commits there
-//!   ([`sql::check_and_commit`]), else from aside at COMMIT ([`sql::check_from_aside`]), and then
-//!   only commits. What it meets is judged by [`outcome::write_verdict`].
-//! - **Numbers**: a fresh [`xid::Incarnation`] from the metadata service for every lease,
-//!   with an account of its own on the servers and [`sql::register`] run on each shard before
-//!   the first write there. When the lease is over every coordinator gets `Event::Fenced`.
-//! - **Ledger**: a commit begins with [`forget::Ledger::begin`] and ends with one of its
-//!   events. `Ending::HandedOver` is no end: the process starts a [`recovery::Resolver`] for
-//!   it, again and again, until that says Committed, Aborted, Stuck or Forgotten.
-//! - **Replicas**: OK is said of a decision that somebody else wrote only after
-//!   [`sql::truth`], which commits behind it.
+//! - **InsertAborted, KillAnchor, Settle and Check** use control connections
+//!   ([`sql::CONTROL_SESSION`]), never the transaction's own.
+//! - **KillAnchor** kills one thread, only after the process list shows that it belongs to the
+//!   incarnation's account, and never while it waits for a replica's acknowledgement: killing it
+//!   then would expose data that a failover can lose.
+//! - **Settle** runs [`sql::fence_branch`]; on error 1062 it runs [`sql::settle_read`], the undo
+//!   and [`sql::settle_end`] as one local transaction. A writer that locks a row to be undone is
+//!   killed: it wrote on top of aborted data, so its own lock check would reject it. `Stuck` rolls
+//!   back and changes nothing.
+//! - **Every write runs a lock check** ([`lock_key::LockCheck`]) while
+//!   [`guard::GuardState::checks`] holds, after taking its row locks and before committing. The
+//!   check is in the write's packet if that commits ([`sql::check_and_commit`]); otherwise it runs
+//!   on a control connection at COMMIT ([`sql::check_from_aside`]), and only the commit follows it.
+//!   [`outcome::write_verdict`] decides how to handle a conflict.
+//! - **Incarnations**: every lease gets a fresh [`xid::Incarnation`] from the metadata service,
+//!   with its own account on the servers, and [`sql::register`] runs on each shard before the first
+//!   write there. When the lease ends, every coordinator receives `Event::Fenced`.
+//! - **Ledger**: a commit begins with [`forget::Ledger::begin`] and ends with a ledger event.
+//!   `Ending::HandedOver` is not an end: the process reruns a [`recovery::Resolver`] until it
+//!   returns Committed, Aborted, Stuck or Forgotten.
+//! - **Replicas**: a decision that another connection wrote is acknowledged only after
+//!   [`sql::truth`], which commits a write after it.
 
 pub mod xid;
 

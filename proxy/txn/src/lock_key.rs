@@ -1,23 +1,23 @@
-//! Lock keys: what an undecided transaction keeps others from writing, and what a write
-//! must find free. Plain data; `sql.rs` has the statements.
+//! Lock keys: what an in-doubt transaction keeps others from writing, and what a write must find
+//! unlocked. Plain data, with no SQL.
 //!
-//! A *space* is what keys are unique in. Tables of one colocation group share their group's
-//! space: a shard key locks that key's rows in all of them, since a foreign key or a join
-//! between them has the same shard key on both sides, and undoing a parent under somebody
-//! else's new child would fail or cascade. A broadcast or single table is a space of its own.
+//! Keys are unique within a *lock space*. The tables of a colocation group share one space, so a
+//! shard key locks its rows in all of them: a foreign key or join between them has the same shard
+//! key on both sides, and undoing a parent row that has gained another transaction's child would
+//! fail or cascade. A broadcast or single table has its own space.
 
 use shardline_model::id::{GroupId, TableId};
 use smallvec::{SmallVec, smallvec};
 use std::{collections::BTreeSet, fmt};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How many keys of one space a transaction locks on one shard one by one; beyond it locks
-/// the space.
+/// Maximum keys that a transaction locks individually in one space on one shard. Beyond it, the
+/// transaction locks the whole space.
 pub const KEYS_PER_SPACE_MAX: usize = 256;
-/// How many lock rows one branch may have: what bounds its packet and `branch.locks`.
+/// Maximum lock rows per branch, which bounds its prepare packet and `branch.locks`.
 pub const LOCKS_PER_BRANCH_MAX: usize = 2_048;
 
-/// What keys are unique in.
+/// The scope within which lock keys are unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LockSpace {
     /// The tables of a colocation group; keys are shard keys.
@@ -27,7 +27,7 @@ pub enum LockSpace {
 }
 
 impl LockSpace {
-    /// The first half of its keys. Groups are even and tables odd, so that they never meet.
+    /// The upper half of the space's keys: even for groups and odd for tables, to keep them apart.
     fn number(self) -> u64 {
         match self {
             LockSpace::Group(group) => group.0 << 1,
@@ -36,16 +36,16 @@ impl LockSpace {
     }
 }
 
-/// One row of `rlock`, `BINARY(16)`: the space, and 64 bits of a hash. Two keys with one
-/// hash wait for each other without need, which is all that a collision does.
+/// The key of an `rlock` row, `BINARY(16)`: the space and a 64-bit hash. A hash collision only
+/// causes an unnecessary wait.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockKey(pub [u8; 16]);
 
 impl LockKey {
-    /// The lock of a key, from its canonical text (`shardline_model::hash::canonical_text`):
-    /// values that the column's collation calls equal have the same.
+    /// Returns the lock for a key's canonical text (`shardline_model::hash::canonical_text`), which
+    /// is the same for values that are equal under the column's collation.
     pub fn of_key(space: LockSpace, canonical_text: &[u8]) -> Self {
-        // Zero is the whole space.
+        // Hash 0 is reserved for the whole space.
         Self::new(space, xxh3_64(canonical_text).max(1))
     }
 
@@ -79,9 +79,9 @@ impl fmt::Debug for LockKey {
 /// The rows of a space that a statement writes, or locks by `FOR UPDATE` or `FOR SHARE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Touched {
-    /// Rows with these keys: canonical texts.
+    /// The rows with these keys, given as canonical texts.
     Keys(Vec<Vec<u8>>),
-    /// Rows that the statement does not pin by key.
+    /// Rows that the statement does not identify by key.
     Unpinned,
 }
 
@@ -91,17 +91,17 @@ pub struct LockSet {
     keys: BTreeSet<LockKey>,
 }
 
-/// A transaction touches more spaces than one branch may lock.
+/// A transaction needs more locks than one branch may hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a distributed transaction locks more than {LOCKS_PER_BRANCH_MAX} keys on one shard")]
 pub struct TooManyLocks;
 
 impl LockSet {
-    /// Adds what one statement wrote. Escalates to the whole space beyond
+    /// Adds the rows that one statement wrote. Escalates to the whole space beyond
     /// [`KEYS_PER_SPACE_MAX`] keys.
     ///
     /// # Errors
-    /// More than [`LOCKS_PER_BRANCH_MAX`] locks even so.
+    /// The set has more than [`LOCKS_PER_BRANCH_MAX`] locks even after escalation.
     pub fn add(&mut self, space: LockSpace, touched: &Touched) -> Result<(), TooManyLocks> {
         let whole = LockKey::of_space(space);
         if self.keys.contains(&whole) {
@@ -123,8 +123,8 @@ impl LockSet {
         if self.keys.len() > LOCKS_PER_BRANCH_MAX { Err(TooManyLocks) } else { Ok(()) }
     }
 
-    /// The keys in order: every transaction inserts its rows in this order, so that two of
-    /// them do not wait for each other.
+    /// The keys in sorted order. Every transaction inserts its lock rows in this order, so that two
+    /// transactions cannot deadlock on them.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = LockKey> + '_ {
         self.keys.iter().copied()
     }
@@ -139,12 +139,12 @@ impl LockSet {
         self.keys.iter().any(|key| key.space_lock() == *key)
     }
 
-    /// As `branch.locks` stores them: 16 bytes each.
+    /// Encodes the set for `branch.locks`, 16 bytes per key.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.keys.iter().flat_map(|key| key.0).collect()
     }
 
-    /// From `branch.locks`; None when it is not what [`LockSet::to_bytes`] makes.
+    /// Decodes `branch.locks`; `None` if the bytes are not from [`LockSet::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys, rest) = bytes.as_chunks::<16>();
         (rest.is_empty() && keys.len() <= LOCKS_PER_BRANCH_MAX)
@@ -152,18 +152,18 @@ impl LockSet {
     }
 }
 
-/// What a statement must find free on a shard, after it holds its row locks.
+/// The keys that a statement must find unlocked on a shard once it holds its row locks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockCheck {
-    /// These rows of `rlock`: the statement's keys, and the whole-space lock of each.
+    /// Individual `rlock` keys: the statement's keys and the whole-space lock of each.
     pub keys: SmallVec<[LockKey; 4]>,
-    /// Any row of `rlock` in these spaces (first and last key): for a statement that does
-    /// not pin its keys, and for the children of a broadcast table.
+    /// Whole spaces (first and last key) that must have no `rlock` row: for a statement that does
+    /// not identify its rows by key, and for the child tables of a broadcast table.
     pub spaces: SmallVec<[(LockKey, LockKey); 1]>,
 }
 
 impl LockCheck {
-    /// What a statement on one table checks.
+    /// Creates the check for a statement on one table.
     pub fn of(space: LockSpace, touched: &Touched) -> Self {
         let mut check = Self::default();
         check.add(space, touched);
@@ -188,13 +188,13 @@ impl LockCheck {
             .extend(keys.into_iter().filter(|key| !self.keys.contains(key)).collect::<Vec<_>>());
     }
 
-    /// Any lock at all: for a transaction of which it is not known what it wrote.
+    /// Creates a check that conflicts with any lock, for a transaction with an unknown write set.
     pub fn everything() -> Self {
         let all = (LockKey([0; 16]), LockKey([u8::MAX; 16]));
         Self { keys: SmallVec::new(), spaces: smallvec![all] }
     }
 
-    /// Adds what another statement checks.
+    /// Adds another statement's check.
     pub fn merge(&mut self, other: &Self) {
         let keys: BTreeSet<LockKey> =
             self.keys.drain(..).chain(other.keys.iter().copied()).collect();
@@ -204,7 +204,7 @@ impl LockCheck {
                 self.spaces.push(*bounds);
             }
         }
-        // A space says more than its keys.
+        // A whole space subsumes its keys.
         let Self { keys, spaces } = self;
         keys.retain(|key| !spaces.iter().any(|(first, last)| (*first..=*last).contains(key)));
         if keys.len() > LOCKS_PER_BRANCH_MAX {
@@ -212,12 +212,12 @@ impl LockCheck {
         }
     }
 
-    /// Whether nothing must be free.
+    /// Whether there is nothing to check.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.spaces.is_empty()
     }
 
-    /// Adds the locks that are to be taken.
+    /// Adds the locks that the transaction will take.
     #[must_use]
     pub fn and(mut self, locks: &LockSet) -> Self {
         let keys = locks.keys().collect();
@@ -225,7 +225,7 @@ impl LockCheck {
         self
     }
 
-    /// Whether a lock is one that the statement must not meet.
+    /// Whether the lock `key` conflicts with this check.
     pub fn meets(&self, key: LockKey) -> bool {
         self.keys.contains(&key)
             || self.spaces.iter().any(|(first, last)| (*first..=*last).contains(&key))

@@ -1,136 +1,139 @@
-//! What a distributed transaction comes to, and what a `gtx` row, or its absence, tells.
+//! The outcomes of a distributed transaction, and the meaning of a present or missing `gtx` row.
 
 use crate::xid::Xid;
 use shardline_model::id::ShardId;
 
-/// The two states of a `gtx` row. It never changes from one to the other.
+/// The state of a `gtx` row, which never changes once written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision {
-    /// It is on all its participants, or will be found there.
+    /// The transaction's changes are, or will be found, on all its participants.
     Committed,
-    /// Nothing of it remains, once its branches are compensated.
+    /// None of its changes remain once its branches are compensated.
     Aborted,
 }
 
-/// What the client is told.
+/// The outcome reported to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// OK: durable on all shards.
     Committed,
-    /// 1213 / 40001: nothing of it remains, or nothing will within a moment.
+    /// Error 1213 / 40001: no changes remain, or none will shortly.
     Aborted(Why),
-    /// 08007 with the xid: it is decided, or will be, and `SHOW TRANSACTION STATUS` tells.
+    /// SQLSTATE 08007 with the xid; `SHOW TRANSACTION STATUS` reports the eventual decision.
     Unknown,
 }
 
-/// Why a transaction was aborted, for the text of the error.
+/// Why a transaction was aborted, for the error message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     /// A shard refused to commit its branch.
     Refused(ShardId),
     /// A key that was written on this shard is locked by another transaction.
     Locked(ShardId),
-    /// A shard's connection broke before it had answered.
+    /// The connection to a shard was lost before its response.
     Lost(ShardId),
-    /// A shard did not answer in time.
+    /// A shard did not respond in time.
     Slow,
     /// The anchor refused the decision: another process had aborted the transaction, or
     /// this proxy is fenced.
     Overruled,
-    /// This proxy's lease is over.
+    /// This proxy's lease has ended.
     Fenced,
 }
 
 impl Why {
-    /// For people; `name` gives a shard's name.
+    /// Describes the reason for an error message; `name` returns a shard's name.
     pub fn text(self, name: impl Fn(ShardId) -> String) -> String {
         match self {
-            Why::Refused(shard) => format!("shard {} refused its part", name(shard)),
+            Why::Refused(shard) => format!("shard {} refused to prepare its branch", name(shard)),
             Why::Locked(shard) => format!(
-                "a row that it wrote on shard {} belongs to another transaction that is not \
-                 decided yet",
+                "a row that it wrote on shard {} is locked by an in-doubt transaction",
                 name(shard)
             ),
             Why::Lost(shard) => format!("lost connection to shard {}", name(shard)),
-            Why::Slow => "the shards took too long".into(),
-            Why::Overruled => "another process found it undecided and aborted it".into(),
+            Why::Slow => "timed out waiting for the shards to prepare".into(),
+            Why::Overruled => {
+                "the anchor shard refused to record the commit (recovery may have aborted the \
+                 transaction first)"
+                    .into()
+            }
             Why::Fenced => "this proxy has lost its lease".into(),
         }
     }
 }
 
-/// What inserting `gtx(xid, ABORTED)` came to.
+/// The result of inserting `gtx(xid, ABORTED)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AbortAnswer {
-    /// The row is there now, durable.
+    /// The row was inserted and is durable.
     Inserted,
-    /// It was decided, as its row or the watermark says.
+    /// The transaction was already decided, according to its row or the watermark.
     Found(Decision),
     /// Another connection holds the row uncommitted (a lock wait timeout).
     Waiting,
-    /// Refused: the transaction is finished, and its incarnation swept.
+    /// Rejected: the transaction is finished and its incarnation was swept.
     Forgotten,
-    /// No answer, for whatever reason. Trying again is always safe.
+    /// No result, for any reason. Retrying is always safe.
     Unreachable,
 }
 
 impl AbortAnswer {
-    /// After the row was refused as a duplicate, by what is read then.
+    /// Interprets the read that follows a duplicate key error on the insert.
     pub fn of_duplicate(xid: Xid, reading: Reading) -> Self {
         match standing(xid, reading) {
-            // Also when it is forgotten: a shard that has lost its last moments has the branch row again.
+            // Even if forgotten: a shard that lost its latest commits has the branch row again.
             Standing::Committed => Self::Found(Decision::Committed),
             Standing::Aborted => Self::Found(Decision::Aborted),
             Standing::Finished => Self::Forgotten,
-            // The row is gone by now: it was rolled back, or the watermark shows it a moment later.
+            // The row is gone: it was rolled back, or the watermark will cover it shortly.
             Standing::Undecided => Self::Unreachable,
         }
     }
 }
 
-/// What settling one branch of an aborted transaction came to.
+/// The result of resolving one branch of an aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settlement {
-    /// Its changes are undone, or it had not committed and never will (a fence row).
+    /// The branch was compensated, or it had not committed and a fence row ensures it never will.
     Done,
     /// A row differs from what the branch wrote. Nothing was changed; its keys stay locked.
     Stuck,
-    /// No answer, or an error that may pass.
+    /// No response, or a possibly transient error.
     Failed,
 }
 
-/// A transaction's `gtx` row as a plain current read finds it.
+/// A transaction's `gtx` row, as found by a nonlocking read of current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// The row.
+    /// The row exists, with this decision.
     Row(Decision),
-    /// No row; all transactions of the incarnation below this counter that were anchored
-    /// here are decided ([`ALL`] once a dead incarnation is swept, 0 when none is).
+    /// No row. All of the incarnation's transactions with this anchor and a counter below `below`
+    /// are decided ([`ALL`] once a dead incarnation is swept, 0 if there is no watermark).
     Absent {
-        /// `forgotten.below`.
+        /// The watermark, `forgotten.below`.
         below: u64,
     },
 }
 
-/// The watermark of an incarnation of which nothing is left.
+/// The watermark of a swept incarnation.
 pub const ALL: u64 = u64::MAX;
 
-/// What a [`Reading`] means for somebody who saw the transaction's rows or locks.
+/// What a [`Reading`] means to a process that has observed the transaction's rows or locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// Committed; its row may already be forgotten.
     Committed,
     /// Aborted; compensation has undone it or is about to.
     Aborted,
-    /// Undecided: insert ABORTED to decide it, or wait.
+    /// In doubt: insert ABORTED to force a decision, or wait.
     Undecided,
-    /// Decided, and nothing tells how any more.
+    /// Decided, but the outcome is no longer recorded.
     Finished,
 }
 
-/// Absence decides nothing by itself: the row may not be there yet, or not any more. While an
-/// incarnation lives its tombstones stay, so a missing row below the watermark was COMMITTED
-/// (given that the transaction had prepared a branch, which its locks and 08007 prove).
+/// Interprets a reading. A missing row alone proves nothing: it may be unwritten or deleted. A live
+/// incarnation's tombstones remain, so a missing row below the watermark was COMMITTED, provided
+/// that the transaction prepared a branch, which its locks or SQLSTATE 08007 prove.
 pub fn standing(xid: Xid, reading: Reading) -> Standing {
     match reading {
         Reading::Row(Decision::Committed) => Standing::Committed,
@@ -141,19 +144,19 @@ pub fn standing(xid: Xid, reading: Reading) -> Standing {
     }
 }
 
-/// What a read does whose snapshot shows a lock (`shardline_read_consistency = committed`).
+/// The action of a read whose snapshot contains a lock (`shardline_read_consistency = committed`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadVerdict {
-    /// The rows it sees are committed.
+    /// The visible rows are committed.
     Valid,
-    /// Ask again in a moment.
+    /// Check again shortly.
     Wait,
-    /// The rows it sees are being undone, or may have been: read again in a new snapshot,
-    /// or fail with 1213 where the snapshot must stay.
+    /// The visible rows are being compensated, or may have been: retry in a new snapshot, or fail
+    /// with error 1213 if the snapshot cannot be replaced.
     Reopen,
 }
 
-/// What a read does.
+/// Decides a read's action from the state of the lock holder.
 pub fn read_verdict(standing: Standing) -> ReadVerdict {
     match standing {
         Standing::Committed => ReadVerdict::Valid,
@@ -162,24 +165,24 @@ pub fn read_verdict(standing: Standing) -> ReadVerdict {
     }
 }
 
-/// What a write does that met a lock by a current read, while it holds its row locks.
+/// The action of a write that holds its row locks and finds a lock by reading current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteVerdict {
-    /// The lock is free: go on; a distributed writer takes the row over.
+    /// The lock is free: proceed. A distributed writer takes over the lock row.
     Free,
-    /// Wait, briefly: compensation needs the rows that this write has locked. Then give up
-    /// with 1205 or 1213.
+    /// Wait, but only briefly, because compensation needs the rows that this write has locked. Then
+    /// fail with error 1205 or 1213.
     Wait,
-    /// The lock is gone by now: check again.
+    /// The lock has since been deleted: check again.
     CheckAgain,
 }
 
-/// What a write does.
+/// Decides a write's action from the state of the lock holder.
 pub fn write_verdict(standing: Standing) -> WriteVerdict {
     match standing {
         Standing::Committed => WriteVerdict::Free,
         Standing::Undecided | Standing::Aborted => WriteVerdict::Wait,
-        // Locks go before the decision does.
+        // Lock rows are deleted before the decision row.
         Standing::Finished => WriteVerdict::CheckAgain,
     }
 }

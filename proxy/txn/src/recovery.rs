@@ -1,9 +1,8 @@
-//! The resolver of one transaction that somebody else left: from a `branch` row that is
-//! older than [`SCAN_AGE`] to its decision and its undoing. Pure. Any number of resolvers,
-//! and the coordinator itself, may be at it at once: the primary key of `gtx` decides, and
-//! settling a branch is idempotent.
+//! The resolver of one abandoned transaction: from a `branch` row older than [`SCAN_AGE`] to a
+//! decision and compensation. No I/O. Any number of resolvers, and the coordinator, may run
+//! concurrently: the primary key of `gtx` decides, and resolving a branch is idempotent.
 //!
-//! A resolver tries nothing twice: what it could not finish, the next scan finds again.
+//! A resolver does not retry failures; the next scan finds whatever it left unfinished.
 
 use crate::{
     outcome::{AbortAnswer, Decision, Reading, Settlement},
@@ -13,70 +12,70 @@ use crate::{
 use shardline_model::id::ShardId;
 use smallvec::{SmallVec, smallvec};
 
-/// A `branch` row in the state PREPARED that is older, by its own server's clock, is
-/// resolved. It is no limit for correctness: a commit that takes longer is aborted.
+/// The age, on its server's clock, at which a PREPARED `branch` row is resolved. Correctness does
+/// not depend on it: a slower commit is merely aborted.
 pub const SCAN_AGE: std::time::Duration = std::time::Duration::from_secs(2);
-/// The pause between two scans of a shard.
+/// Interval between scans of a shard.
 pub const SCAN_PERIOD: std::time::Duration = std::time::Duration::from_millis(500);
-/// How many transactions one scan of a shard takes on.
+/// Maximum number of transactions that one scan of a shard returns.
 pub const SCAN_ROWS_MAX: usize = 256;
-/// How often a connection that holds the decision uncommitted is killed before the next scan.
+/// Maximum attempts per run to kill a connection that holds the decision uncommitted.
 const KILLS_MAX: u8 = 3;
 
-/// What a `branch` row says.
+/// An in-doubt transaction, as its `branch` row describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecided {
     /// The transaction.
     pub xid: Xid,
-    /// Where its decision is.
+    /// The shard that records the decision.
     pub anchor: ShardId,
-    /// All its branches.
+    /// All branches of the transaction.
     pub branches: SmallVec<[ShardId; 4]>,
 }
 
-/// What the driver is to do.
+/// An instruction to the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The abort packet on the anchor -> [`Event::Abort`].
+    /// Send the abort packet to the anchor -> [`Event::Abort`].
     InsertAborted,
-    /// A plain read of the `gtx` row -> [`Event::Read`]. Only where a rule is broken.
+    /// Read the `gtx` row -> [`Event::Read`]. Issued only when the simulator disables a rule.
     ReadDecision,
-    /// Kill the connection that holds the `gtx` row uncommitted (`branch.anchor_thread`, when
-    /// its account is the incarnation's, and unless it waits for a replica) -> [`Event::Killed`].
+    /// Kill `branch.anchor_thread`, which holds the `gtx` row uncommitted, if it uses the
+    /// incarnation's account and is not waiting for a replica -> [`Event::Killed`].
     KillAnchor,
-    /// Settle a branch -> [`Event::Settled`].
+    /// Fence or compensate a branch -> [`Event::Settled`].
     Settle(ShardId),
-    /// The end.
+    /// The resolver is finished.
     Finish(Resolution),
 }
 
-/// What came of a command.
+/// An input to the resolver, usually the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// First, once.
+    /// The first event, delivered once.
     Begin,
-    /// Answer to [`Command::InsertAborted`].
+    /// The result of [`Command::InsertAborted`].
     Abort(AbortAnswer),
-    /// Answer to [`Command::ReadDecision`]; None when the anchor did not answer.
+    /// The result of [`Command::ReadDecision`]; `None` if the anchor did not respond.
     Read(Option<Reading>),
-    /// The connection was killed, or could not be.
+    /// The connection was killed, or could not be killed.
     Killed,
-    /// Answer to [`Command::Settle`].
+    /// The result of [`Command::Settle`].
     Settled(ShardId, Settlement),
 }
 
-/// How it ended.
+/// The result of a resolver run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolution {
-    /// Committed: its locks and branch rows may go ([`crate::forget`]).
+    /// Committed; its lock rows and branch rows may be forgotten.
     Committed,
-    /// Aborted, and every branch settled.
+    /// Aborted, with every branch resolved.
     Aborted,
-    /// Aborted, and a branch cannot be undone: raise the alarm. The other branches are.
+    /// Aborted, and this branch cannot be compensated: raise an alarm. The others were attempted.
     Stuck(ShardId),
-    /// It was finished and forgotten meanwhile; the row that was seen is gone.
+    /// The transaction finished and was forgotten meanwhile; the scanned row is gone.
     Forgotten,
-    /// A shard did not answer: the next scan tries again.
+    /// A shard did not respond; the next scan retries.
     Later,
 }
 
@@ -91,7 +90,7 @@ enum Phase {
     Done,
 }
 
-/// The machine. See the file's head.
+/// The state machine that resolves one in-doubt transaction.
 #[derive(Debug)]
 pub struct Resolver {
     seen: Undecided,
@@ -101,17 +100,17 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// A resolver that waits for [`Event::Begin`].
+    /// Creates a resolver that waits for [`Event::Begin`].
     pub fn new(seen: Undecided, rules: Rules) -> Self {
         Self { seen, phase: Phase::Idle, settled: SmallVec::new(), rules }
     }
 
-    /// The transaction.
+    /// The transaction that is being resolved.
     pub fn seen(&self) -> &Undecided {
         &self.seen
     }
 
-    /// One step. Events that come too late change nothing.
+    /// Handles one event. An event that arrives too late is ignored.
     pub fn step(&mut self, event: Event) -> Commands {
         match (self.phase, event) {
             (Phase::Idle, Event::Begin) => {
@@ -157,8 +156,8 @@ impl Resolver {
         }
     }
 
-    /// All branches, also those without a row: theirs may still be on its way, and the fence
-    /// row keeps it out.
+    /// Resolves all branches, including those without a row: their prepare may still be in flight,
+    /// and the fence row blocks it.
     fn settle(&mut self) -> Commands {
         self.phase = Phase::Settling;
         self.seen.branches.iter().map(|shard| Command::Settle(*shard)).collect()

@@ -1,31 +1,31 @@
-//! The rules that the machines of this folder keep, by name, so that the simulator can
-//! break one on purpose and must then find what goes wrong. A build without the feature
-//! `fault-points` cannot break any: [`Rules::keeps`] is then the constant `true`.
+//! The protocol's safety rules, named so that the simulator can disable one and verify that it
+//! detects the resulting violation. Without the `fault-points` feature no rule can be disabled:
+//! [`Rules::keeps`] is then the constant `true`.
 
-/// What the protocol lives by. Each has a reason where it is asked for.
+/// A safety rule of the protocol. The code that checks a rule gives its reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// Nothing is decided before every branch answered that it has committed.
+    /// The commit decision is made only after every branch has confirmed its prepare.
     DecideAfterAllPrepared,
-    /// A lost answer to the decision is no abort before the anchor says so.
+    /// A lost response to the decide packet is not an abort until the anchor confirms it.
     LostDecisionIsUnknown,
-    /// A missing `gtx` row means nothing; only inserting ABORTED decides.
+    /// A missing `gtx` row proves nothing; only inserting ABORTED decides.
     AbsenceDecidesNothing,
     /// The branches are forgotten before the `gtx` row.
     ForgetDecisionLast,
-    /// `gtx` rows go only below the watermark, which refuses later decisions.
+    /// `gtx` rows are deleted only below the watermark, which rejects later decisions.
     WatermarkGuardsForgotten,
     /// A tombstone is deleted only after its incarnation is fenced on all shards.
     SweepAfterFencing,
     /// A guard is on only after every proxy has acknowledged it or is fenced.
     GuardAfterAcknowledgement,
-    /// Snapshots are opened only after every proxy admits commits by the barrier or is fenced.
+    /// Snapshots are opened only after every proxy enforces the barrier or is fenced.
     BarrierBeforeSnapshots,
-    /// What was opened counts only if the barrier could be ended: it was there to the end.
+    /// Snapshots are valid only if the requester ended the barrier, proving it was up throughout.
     BarrierStoodToTheEnd,
 }
 
-/// The rules that are kept: all of them.
+/// The set of enforced rules; by default, all of them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rules {
     #[cfg(feature = "fault-points")]
@@ -33,19 +33,19 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// All rules but one, for the simulator.
+    /// Enforces all rules but one, for the simulator.
     #[cfg(feature = "fault-points")]
     pub fn all_but(rule: Rule) -> Self {
         Self { broken: Some(rule) }
     }
 
-    /// Whether a rule is kept.
+    /// Whether a rule is enforced.
     #[cfg(feature = "fault-points")]
     pub fn keeps(self, rule: Rule) -> bool {
         self.broken != Some(rule)
     }
 
-    /// Whether a rule is kept: always.
+    /// Whether a rule is enforced; always true in this build.
     #[cfg(not(feature = "fault-points"))]
     pub const fn keeps(self, _rule: Rule) -> bool {
         true

@@ -1,49 +1,49 @@
-//! Whether snapshots of several shards, taken one after the other, show every transaction over
-//! several shards whole or not at all (`shardline_read_consistency = atomic`). Pure.
+//! Decides whether snapshots opened on several shards at different times show every distributed
+//! transaction atomically (`shardline_read_consistency = atomic`). No I/O.
 //!
-//! Each shard tells, in the snapshot itself, which transactions have a `branch` row there,
-//! which have a COMMITTED `gtx` row, and its *marks*: watermarks and the count of forgotten
-//! batches. The same is told once more from before any of the snapshots was opened. The
-//! argument why nothing that is seen in part gets by is in `docs/decisions/0013`.
+//! Each shard reports, from inside its snapshot, the transactions with a `branch` row, those with a
+//! COMMITTED `gtx` row, and its *marks*: the watermarks and the count of forgotten batches. The
+//! same is also read before any snapshot is opened. `docs/internals/commit-protocol.md` proves that
+//! no partially visible transaction is accepted.
 
 use crate::xid::Xid;
 use shardline_model::id::ShardId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Branches of a transaction.
+/// The branch shards of a transaction.
 pub type Branches = SmallVec<[ShardId; 4]>;
 
-/// What one shard shows at one moment.
+/// The commit protocol rows that one shard shows at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// Branch rows: transactions that have committed here and await their decision, or are
-    /// not forgotten yet. Their anchor, and all their branches.
+    /// Branch rows: transactions that committed locally and are in doubt or not yet forgotten, each
+    /// with its anchor and all its branches.
     pub prepared: BTreeMap<Xid, (ShardId, Branches)>,
-    /// COMMITTED rows of `gtx`, with the branches.
+    /// The COMMITTED rows of `gtx`, each with its branches.
     pub decided: BTreeMap<Xid, Branches>,
-    /// The table `forgotten`: it changes with every batch of rows that is taken away.
+    /// The contents of the `forgotten` table, which every forget batch changes.
     pub marks: BTreeMap<u64, u64>,
 }
 
-/// What all shards concerned show.
+/// The commit protocol rows of all shards that a read uses.
 pub type Picture = BTreeMap<ShardId, Shown>;
 
-/// What snapshots come to.
+/// The result of validating a set of snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judgement {
-    /// Something is seen in part, or that cannot be excluded: open them anew.
+    /// A transaction is, or may be, partially visible: the snapshots must be reopened.
     pub torn: bool,
-    /// Whole as far as these shards tell, but decided on an anchor that is not among them: the
-    /// snapshots are good only if all of these are committed.
+    /// Transactions whose anchor is not among these shards. Even if no transaction is torn, the
+    /// snapshots are valid only if all of these committed.
     pub ask: Vec<(Xid, ShardId)>,
-    /// Shown by a branch and not by their anchor: undecided, torn, or aborted.
+    /// Transactions visible on a branch but not on their anchor: in doubt, torn or aborted.
     pub doubted: Vec<(Xid, ShardId)>,
 }
 
-/// Judges snapshots. `before` was shown after the transactions of `settled` were committed, and
-/// before the first snapshot was opened. Those of `undone` are aborted, and it is seen to that none
-/// of their rows is read: each is locked where it is shown.
+/// Validates snapshots. `before` must be read after the transactions in `settled` committed and
+/// before the first snapshot was opened. The transactions in `undone` are aborted, and the caller
+/// ensures that none of their rows is read: each such row is locked wherever it is visible.
 pub fn judge(
     before: &Picture,
     snapshots: &Picture,
@@ -52,9 +52,9 @@ pub fn judge(
 ) -> Judgement {
     let mut judgement = Judgement::default();
     let marks = |picture: &Picture, shard| picture.get(shard).map(|shown| shown.marks.clone());
-    // Rows were taken away meanwhile, and with them what would tell of a transaction.
+    // Changed marks mean that rows were forgotten meanwhile, which could hide a transaction.
     judgement.torn = snapshots.keys().any(|shard| marks(before, shard) != marks(snapshots, shard));
-    // Committed before the first snapshot was opened: every one shows it.
+    // A transaction that committed before the first snapshot was opened is visible in all.
     let is_old = |xid: &Xid| {
         settled.contains(xid)
             || undone.contains(xid)

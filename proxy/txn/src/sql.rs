@@ -1,14 +1,14 @@
-//! The `_shardline` tables and every packet on them, as SQL text. The driver sends a packet
-//! as one COM_QUERY with multi-statements and reads its answers in order: a server stops at
-//! the first error, so nothing behind a refused statement runs.
+//! SQL text for the `_shardline` tables and for every packet that uses them. A *packet* is one
+//! multi-statement COM_QUERY. The driver reads its results in order; the server stops at the first
+//! error, so no statement after a failed one runs.
 //!
-//! Prepare and decide run in the middle of a client's transaction, under whatever that
-//! session has set. So: names are qualified, texts are hexadecimal, nothing relies on
-//! `sql_mode` (what must fail fails by a duplicate key or an overflow, never by a NULL),
-//! COMMIT says NO CHAIN NO RELEASE against `completion_type`, a result set has a LIMIT
-//! against `sql_select_limit`. And nothing there takes a gap lock that outlives the packet,
-//! or one that many packets would hold in turn: inserts of locks would starve behind it.
-//! The other packets run on connections of our own, with [`CONTROL_SESSION`].
+//! Prepare and decide run inside a client's transaction, under that session's settings. So names
+//! are qualified, strings are hexadecimal, and nothing depends on `sql_mode` (deliberate failures
+//! use a duplicate key or an overflow, never a NULL). COMMIT says NO CHAIN NO RELEASE to override
+//! `completion_type`, and every result set has a LIMIT to override `sql_select_limit`. These
+//! packets take no gap lock that outlives the packet or that many packets would hold in turn, since
+//! it would starve inserts of lock rows. The other packets run on control connections, set up by
+//! [`CONTROL_SESSION`].
 
 mod tables;
 
@@ -25,26 +25,26 @@ use data_encoding::HEXLOWER;
 use shardline_model::id::{Incarnation, ShardId};
 use std::fmt::Write as _;
 
-/// The most shards of one distributed transaction: what `participants` holds.
+/// Maximum number of shards in a distributed transaction: the capacity of `participants`.
 pub const PARTICIPANTS_MAX: usize = 256;
 
-/// What a control connection is set to. READ COMMITTED: deletes of rows that are gone take
-/// no gap locks. The short wait is what [`crate::outcome::AbortAnswer::Waiting`] is told by.
+/// The settings of a control connection. Under READ COMMITTED, deleting a missing row takes no gap
+/// lock. The short lock wait timeout is what detects [`crate::outcome::AbortAnswer::Waiting`].
 pub const CONTROL_SESSION: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
     "SET SESSION innodb_lock_wait_timeout = 1, SESSION autocommit = 1, \
      SESSION sql_mode = 'STRICT_ALL_TABLES', SESSION time_zone = '+00:00'",
 ];
 
-/// `branch.state`: committed, awaiting the decision.
+/// `branch.state`: committed locally and awaiting the decision.
 pub const PREPARED: u8 = 1;
 /// `branch.state`: keeps a branch of an aborted transaction from committing later.
 pub const FENCED: u8 = 2;
-/// A branch that could not be undone, in the local transaction by which an operator ends it: for
-/// those who read the binlog.
+/// `branch.state`: a stuck branch that an operator resolved. Set only inside the local transaction
+/// that deletes the row, as a marker for binlog readers.
 pub const RESOLVED: u8 = 3;
 
-/// `gtx.state`.
+/// Encodes a decision for `gtx.state`.
 pub fn state_number(decision: Decision) -> u8 {
     match decision {
         Decision::Committed => 1,
@@ -52,7 +52,7 @@ pub fn state_number(decision: Decision) -> u8 {
     }
 }
 
-/// From `gtx.state`; None for what no version has written.
+/// Decodes `gtx.state`; `None` for an unknown value.
 pub fn decision_of(state: u8) -> Option<Decision> {
     match state {
         1 => Some(Decision::Committed),
@@ -61,33 +61,33 @@ pub fn decision_of(state: u8) -> Option<Decision> {
     }
 }
 
-/// Ends a client's transaction, whatever its session says of `completion_type`.
+/// Commits a client's transaction regardless of the session's `completion_type`.
 pub const COMMIT: &str = "COMMIT AND NO CHAIN NO RELEASE";
 
-/// The same for what is given up; a plain ROLLBACK would begin anew under CHAIN.
+/// Rolls back a client's transaction; under CHAIN, a plain ROLLBACK would start a new one.
 pub const ROLLBACK: &str = "ROLLBACK AND NO CHAIN NO RELEASE";
 
-/// How a connection looks for lock rows.
+/// How a connection reads lock rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockReads {
-    /// Through a handle on the table that it keeps open ([`OPEN_HANDLE`]): opening the table costs more than
-    /// all else. On MariaDB; on MySQL an idle handle holds FLUSH TABLES up, and with it backups.
+    /// Through a HANDLER that stays open ([`OPEN_HANDLE`]), since opening the table is the main
+    /// cost. MariaDB only: on MySQL an idle HANDLER blocks FLUSH TABLES, and so backups.
     Handle,
-    /// By a query.
+    /// With a SELECT.
     Query,
 }
 
 impl LockReads {
-    /// How a server of this version is asked.
+    /// Chooses the method for a server version.
     pub fn on(server_version: &str) -> Self {
         if server_version.contains("MariaDB") { Self::Handle } else { Self::Query }
     }
 }
 
-/// What a connection runs once before a packet that [uses the handle](Packet::uses_handle). While a connection
-/// has it, changes of the table's definition wait, and nothing else.
+/// Runs once per connection, before a packet that [uses the handle](Packet::uses_handle). An open
+/// HANDLER blocks only DDL on the table.
 pub const OPEN_HANDLE: &str = "HANDLER _shardline.rlock OPEN AS shardline_rlock";
-/// Beyond, one query is cheaper than a read for each key.
+/// Above this many keys, one query is cheaper than a HANDLER read per key.
 const HANDLE_READS_MAX: usize = 6;
 
 const INSERT_LOCKS: &str = "INSERT INTO _shardline.rlock (lock_key, xid) VALUES ";
@@ -103,7 +103,7 @@ fn has_snapshot_isolation(server_version: &str) -> bool {
     )
 }
 
-/// One COM_QUERY of several statements.
+/// One multi-statement COM_QUERY.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packet {
     sql: String,
@@ -111,24 +111,24 @@ pub struct Packet {
     uses_handle: bool,
 }
 
-/// What a statement of a packet is; its number of the answer tells what an error means.
+/// The role of a statement in a packet, which determines what its error means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// BEGIN and other bookkeeping.
     Plain,
-    /// Inserts lock rows: 1062 means that another transaction has one of them.
+    /// Inserts lock rows. Error 1062 means that another transaction holds one of them.
     Lock,
-    /// Inserts the row that decides: 1062 means that there is one (a decision, a fence), or
-    /// that it is forgotten.
+    /// Inserts the deciding row. Error 1062 means that a decision or fence row already exists, or
+    /// that the transaction was forgotten.
     Decisive,
-    /// A check: 1690 means that a lock was met.
+    /// A lock check. Error 1690 means that it found a conflicting lock.
     Check,
-    /// COMMIT: an error, or no answer, means that it may have happened.
+    /// COMMIT. After an error or a missing response, it may still have taken effect.
     Commit,
 }
 
 impl Packet {
-    /// The packet with one more statement.
+    /// Appends a statement.
     #[must_use]
     pub fn then(mut self, part: Part, sql: &str) -> Self {
         if !self.sql.is_empty() {
@@ -139,12 +139,12 @@ impl Packet {
         self
     }
 
-    /// The same with a check: an error 1690 when a lock is there, so that nothing behind it runs; else empty
-    /// results. Plain reads, which lock nothing: so the transaction must be READ COMMITTED, or have opened no
-    /// snapshot yet, or it may not see what is committed by now.
+    /// Appends a lock check, which stops the packet with error 1690 on a conflict and otherwise
+    /// returns empty results. It uses nonlocking reads, so to see the latest commits the
+    /// transaction must be READ COMMITTED or have no snapshot yet.
     #[must_use]
     fn then_check(self, check: &LockCheck, reads: LockReads) -> Self {
-        // An overflow is an error under every sql_mode, and is only met when there is a row.
+        // An overflow is an error under every sql_mode, and occurs only if a row matches.
         let fails = format!("{} + LENGTH(xid)", u64::MAX);
         match handle_reads(check, reads) {
             Some(reads) => {
@@ -161,7 +161,7 @@ impl Packet {
         }
     }
 
-    /// Exempts its lock rows from MariaDB's `innodb_snapshot_isolation`, under which inserting one
+    /// Exempts the lock rows from MariaDB's `innodb_snapshot_isolation`, under which inserting one
     /// that was released after the client's snapshot fails with error 1020.
     #[must_use]
     pub fn for_server(mut self, server_version: &str) -> Self {
@@ -178,18 +178,18 @@ impl Packet {
         self.uses_handle
     }
 
-    /// The text.
+    /// The SQL text.
     pub fn sql(&self) -> &str {
         &self.sql
     }
 
-    /// What is answered, in order.
+    /// The role of each statement, in the order of their results.
     pub fn parts(&self) -> &[Part] {
         &self.kinds
     }
 }
 
-/// Who a packet is about.
+/// Identifies a packet's transaction and its participants.
 #[derive(Clone, Copy, Debug)]
 pub struct Names<'a> {
     /// The transaction.
@@ -200,12 +200,12 @@ pub struct Names<'a> {
     pub branches: &'a [ShardId],
 }
 
-/// Before an incarnation's first write on a shard, with its account.
+/// Registers an incarnation. Runs before the incarnation's first write on a shard.
 pub fn register(incarnation: Incarnation) -> String {
     format!("INSERT IGNORE INTO _shardline.incarnation (id, dead) VALUES ({}, 0)", incarnation.0)
 }
 
-/// The last step of fencing.
+/// Marks an incarnation dead, as part of fencing.
 pub fn mark_dead(incarnation: Incarnation) -> String {
     let id = incarnation.0;
     format!(
@@ -213,8 +213,8 @@ pub fn mark_dead(incarnation: Incarnation) -> String {
     )
 }
 
-/// Prepare, on the branch's own connection: looks for locks of others, takes over those of committed
-/// transactions, inserts its own, inserts the branch row, commits all of it with the data.
+/// Builds the prepare packet for the branch's own connection: check for conflicting locks, take
+/// over those of the committed `freed`, insert the lock rows and branch row, commit with the data.
 pub fn prepare(
     names: Names<'_>,
     anchor_thread: u64,
@@ -231,7 +231,7 @@ pub fn prepare(
             let _ = write!(sql, "{comma}({}, {xid})", hex(&key.0));
         }
         if !freed.is_empty() {
-            // In place: deleting what somebody else has just deleted would lock the gap.
+            // Update in place: deleting a row that was just deleted would lock the gap.
             let xids = list(freed.iter().map(|xid| xid.to_bytes()));
             let _ = write!(
                 sql,
@@ -253,19 +253,19 @@ pub fn prepare(
     packet.then(Part::Decisive, &sql).then(Part::Commit, COMMIT)
 }
 
-/// Decide, on the anchor's own connection, unless it stands on locks of others.
+/// Builds the decide packet for the anchor's own connection. It fails on a lock conflict.
 pub fn decide(names: Names<'_>, check: Option<(&LockCheck, LockReads)>) -> Packet {
     let row = gtx_row(names, Decision::Committed);
     let sql = format!("INSERT INTO _shardline.gtx ({GTX_COLUMNS}) VALUES ({row})");
     looking(check).then(Part::Decisive, &sql).then(Part::Commit, COMMIT)
 }
 
-/// The end of a transaction that wrote on one shard, unless it stands on locks of others.
+/// Builds the commit of a transaction that wrote on one shard. It fails on a lock conflict.
 pub fn commit_unless_locked(check: &LockCheck, reads: LockReads) -> Packet {
     looking(Some((check, reads))).then(Part::Commit, COMMIT)
 }
 
-/// A packet that begins with a check, where there is something to look for.
+/// Starts a packet with a lock check, if there is anything to check.
 fn looking(check: Option<(&LockCheck, LockReads)>) -> Packet {
     match check {
         Some((check, reads)) if !check.is_empty() => Packet::default().then_check(check, reads),
@@ -273,19 +273,19 @@ fn looking(check: Option<(&LockCheck, LockReads)>) -> Packet {
     }
 }
 
-/// The end of a participant that was only read.
+/// Builds the commit of a read-only participant.
 pub fn end_reader() -> Packet {
     Packet::default().then(Part::Commit, COMMIT)
 }
 
-/// What is given up.
+/// Builds the rollback of a participant.
 pub fn roll_back() -> Packet {
     Packet::default().then(Part::Plain, ROLLBACK)
 }
 
-/// Abort, on a control connection to the anchor. OK: inserted. 1062: read [`truth`]. 1205:
-/// somebody holds the row uncommitted. Refused below the watermark: a transaction that is
-/// finished and forgotten is not decided again.
+/// Builds the abort packet, for a control connection to the anchor. OK: inserted. Error 1062: run
+/// [`truth`]. Error 1205: another connection holds the row uncommitted. The insert is rejected
+/// below the watermark, so a forgotten transaction is never decided again.
 pub fn abort(names: Names<'_>) -> Packet {
     let row = gtx_row(names, Decision::Aborted);
     let Xid { incarnation, counter } = names.xid;
@@ -297,20 +297,20 @@ pub fn abort(names: Names<'_>) -> Packet {
     Packet::default().then(Part::Decisive, &sql)
 }
 
-/// After 1062 from [`abort`], on the same connection: makes sure that the row is durable,
-/// then reads it as [`read_decision`] does.
+/// Builds the follow-up to error 1062 from [`abort`], for the same connection: ensures that the row
+/// is durable, then reads it as [`read_decision`] does.
 pub fn truth(xid: Xid) -> Packet {
     let key = hex(&xid.to_bytes());
     let confirm = format!("UPDATE _shardline.gtx SET confirmed = confirmed + 1 WHERE xid = {key}");
     Packet::default().then(Part::Commit, &confirm).then(Part::Plain, &read_decision(xid))
 }
 
-/// One row: `gtx.state` or NULL, `forgotten.below` or NULL, in one snapshot.
+/// Selects one row, from one snapshot: `gtx.state` or NULL, and `forgotten.below` or NULL.
 pub fn read_decision(xid: Xid) -> String {
     format!("{} LIMIT 1", decision_row(xid))
 }
 
-/// As [`read_decision`], a row for each in this order.
+/// Like [`read_decision`], with one row per xid, in order.
 pub fn read_decisions(xids: &[Xid]) -> String {
     let rows: Vec<_> = xids.iter().map(|xid| decision_row(*xid)).collect();
     format!("{} LIMIT {}", rows.join(" UNION ALL "), rows.len())
@@ -324,8 +324,8 @@ fn decision_row(xid: Xid) -> String {
     )
 }
 
-/// The first step of settling a branch, on a control connection. OK: it had not committed,
-/// and now never will. 1062: [`settle_read`] tells. 1205: the branch is just committing.
+/// Step 1 of resolving a branch, on a control connection. OK: it had not committed and now never
+/// will. Error 1062: continue with [`settle_read`]. Error 1205: the branch is committing.
 pub fn fence_branch(names: Names<'_>) -> String {
     format!(
         "INSERT INTO _shardline.branch \
@@ -337,21 +337,21 @@ pub fn fence_branch(names: Names<'_>) -> String {
     )
 }
 
-/// The second: locks the branch row. One row (state, locks), or none: it was undone by
-/// somebody else. PREPARED: undo its changes, then [`settle_end`]; else ROLLBACK.
+/// Step 2: locks the branch row and returns (state, locks), or no row if another process undid it.
+/// If PREPARED, undo its changes and run [`settle_end`]; otherwise roll back.
 pub fn settle_read(xid: Xid) -> Packet {
     let key = hex(&xid.to_bytes());
     let sql = format!("SELECT state, locks FROM _shardline.branch WHERE xid = {key} FOR UPDATE");
     Packet::default().then(Part::Plain, "BEGIN").then(Part::Plain, &sql)
 }
 
-/// Before [`settle_end`] of a branch that ends as an operator has said.
+/// Marks a branch as resolved by an operator. Runs before [`settle_end`].
 pub fn note_resolved(xid: Xid) -> String {
     let key = hex(&xid.to_bytes());
     format!("UPDATE _shardline.branch SET state = {RESOLVED} WHERE xid = {key}")
 }
 
-/// The last: the locks that are still its own, the row, COMMIT, all with the undone rows.
+/// Step 3: deletes the locks that the branch still owns and its row, and commits with the undo.
 pub fn settle_end(xid: Xid, locks: &LockSet) -> Packet {
     let mut packet = Packet::default();
     if !locks.is_empty() {
@@ -361,8 +361,8 @@ pub fn settle_end(xid: Xid, locks: &LockSet) -> Packet {
     packet.then(Part::Plain, &sql).then(Part::Commit, "COMMIT")
 }
 
-/// Forget committed branches of one shard, at most [`BATCH_MAX`]: only locks that still
-/// carry the xid of one of them, since a later writer may have taken some over.
+/// Forgets up to [`BATCH_MAX`] committed branches of one shard. Deletes only the locks that still
+/// carry one of their xids, since a later writer may have taken some over.
 pub fn forget_branches(branches: &[(Xid, LockSet)]) -> Packet {
     debug_assert!(branches.len() <= BATCH_MAX);
     let xids = || branches.iter().map(|(xid, _)| *xid);
@@ -378,15 +378,15 @@ pub fn forget_branches(branches: &[(Xid, LockSet)]) -> Packet {
     packet.then(Part::Plain, &sql).then(Part::Plain, COUNT_FORGETTING).then(Part::Commit, "COMMIT")
 }
 
-/// What [`forget_branches`] leaves behind, so that snapshots on both sides of it can be told
-/// apart. No incarnation has the number 0. The last before COMMIT, since all proxies' batches
-/// on the shard wait for one another here.
+/// Counts a [`forget_branches`] batch, so that snapshots before and after it can be distinguished.
+/// No incarnation has id 0. Runs last before COMMIT, because the batches of all proxies on the
+/// shard serialize on this row.
 const COUNT_FORGETTING: &str = "INSERT INTO _shardline.forgotten (incarnation, below) VALUES (0, 1) \
      ON DUPLICATE KEY UPDATE below = below + 1";
 
-/// What `txn::snapshots` compares, in one statement and so of one moment. Rows of (1, xid, anchor,
-/// NULL, participants): prepared; (2, xid, NULL, NULL, participants): committed; (3, NULL,
-/// incarnation, below, NULL): a mark.
+/// Selects the input of snapshot validation in one statement, and so at one point in time. Rows are
+/// (1, xid, anchor, NULL, participants): prepared; (2, xid, NULL, NULL, participants): committed;
+/// (3, NULL, incarnation, below, NULL): a mark.
 pub fn show() -> String {
     let committed = state_number(Decision::Committed);
     format!(
@@ -397,10 +397,10 @@ pub fn show() -> String {
     )
 }
 
-/// How many rows [`show`] has at most; when there are as many, there may be more.
+/// The row limit of [`show`]. A result of this size may be truncated.
 pub const SHOWN_MAX: usize = 200_000;
 
-/// Forget the decisions of one anchor and raise the watermark, both or neither.
+/// Atomically forgets decisions on one anchor and raises the watermark.
 pub fn forget_decisions(incarnation: Incarnation, xids: &[Xid], below: u64) -> Packet {
     let sql = format!(
         "DELETE FROM _shardline.gtx WHERE xid IN ({}) AND state = {}",
@@ -414,7 +414,7 @@ pub fn forget_decisions(incarnation: Incarnation, xids: &[Xid], below: u64) -> P
         .then(Part::Commit, "COMMIT")
 }
 
-/// Take away what is left of a dead incarnation: tombstones, decisions, fence rows.
+/// Deletes a dead incarnation's remaining rows: tombstones, decisions and fence rows.
 pub fn sweep(incarnation: Incarnation) -> Packet {
     let range = range_of(incarnation);
     Packet::default()
@@ -428,13 +428,13 @@ pub fn sweep(incarnation: Incarnation) -> Packet {
         .then(Part::Commit, "COMMIT")
 }
 
-/// How many branches of an incarnation are not settled: one row, one number.
+/// Counts an incarnation's unresolved branches.
 pub fn count_branches(incarnation: Incarnation) -> String {
     let range = range_of(incarnation);
     format!("SELECT COUNT(*) FROM _shardline.branch WHERE {range} AND state = {PREPARED}")
 }
 
-/// What keeps a guard on: one row, one number.
+/// Counts the prepared branches and lock rows, which keep a guard on.
 pub fn count_left() -> String {
     format!(
         "SELECT (SELECT COUNT(*) FROM _shardline.branch WHERE state = {PREPARED}) \
@@ -442,9 +442,9 @@ pub fn count_left() -> String {
     )
 }
 
-/// The scan for branches of others: xid, anchor, participants, anchor_thread, locks; the
-/// oldest first. A client may have set its clock (`SET timestamp`), so a time in the future
-/// counts as old; the worst that comes of it is a commit that is aborted.
+/// Selects old prepared branches, oldest first: xid, anchor, participants, anchor_thread, locks. A
+/// client may have set its clock (`SET timestamp`), so a future time counts as old; at worst this
+/// aborts a commit.
 pub fn scan() -> String {
     format!(
         "SELECT xid, anchor, participants, anchor_thread, locks FROM _shardline.branch \
@@ -454,8 +454,8 @@ pub fn scan() -> String {
     )
 }
 
-/// The locks that are there, in the snapshot of the connection's transaction. A cheap look: rows only say
-/// that there are any, and [`check_from_aside`] tells whose. None where a cheaper one than that is not to be had.
+/// Builds a cheap probe for locks in the transaction's snapshot. Rows only show that locks exist;
+/// [`check_from_aside`] finds their holders. `None` if no probe is cheaper than that query.
 pub fn glance(check: &LockCheck, reads: LockReads) -> Option<Packet> {
     let reads = handle_reads(check, reads)?;
     let looked = reads.fold(Packet::default(), |packet, read| {
@@ -464,7 +464,7 @@ pub fn glance(check: &LockCheck, reads: LockReads) -> Option<Packet> {
     Some(Packet { uses_handle: true, ..looked })
 }
 
-/// The check's keys, each as a read through the handle.
+/// Builds one HANDLER read per key; `None` if the check needs a query instead.
 fn handle_reads(check: &LockCheck, reads: LockReads) -> Option<impl Iterator<Item = String>> {
     let few = check.spaces.is_empty() && check.keys.len() <= HANDLE_READS_MAX;
     (few && reads == LockReads::Handle).then(|| {
@@ -474,9 +474,8 @@ fn handle_reads(check: &LockCheck, reads: LockReads) -> Option<impl Iterator<Ite
     })
 }
 
-/// The check as a control connection asks it, while the writer's own connection holds its
-/// row locks: xid and anchor of each transaction that holds one; NULL for one that has just
-/// ended.
+/// Builds the lock check for a control connection, to run while the writer holds its row locks.
+/// Selects each holder's xid and anchor; the anchor is NULL if the holder has just ended.
 pub fn check_from_aside(check: &LockCheck) -> String {
     let condition = condition(check);
     format!(
@@ -486,15 +485,15 @@ pub fn check_from_aside(check: &LockCheck) -> String {
     )
 }
 
-/// How many transactions a check names; when there are as many, there may be more.
+/// The row limit of [`check_from_aside`]. A result of this size may be truncated.
 pub const HOLDERS_MAX: usize = 256;
 
-/// The server's "BIGINT value is out of range": a check has met a lock.
+/// The server's "BIGINT value is out of range": a lock check found a conflict.
 pub const OUT_OF_RANGE: u16 = 1690;
 
-/// The end of a single-shard write outside a transaction, behind BEGIN and the statement: the
-/// texts of its warnings, which the check would clear; the check; COMMIT. When a part fails,
-/// [`ROLLBACK`] is still to be sent.
+/// Builds the end of an autocommit single-shard write, sent after BEGIN and the statement: read the
+/// warnings, which the check would clear; check; COMMIT. If a part fails, the caller must still
+/// send [`ROLLBACK`].
 pub fn check_and_commit(check: &LockCheck, reads: LockReads) -> Packet {
     Packet::default()
         .then(Part::Plain, "SHOW WARNINGS LIMIT 64")
@@ -502,13 +501,13 @@ pub fn check_and_commit(check: &LockCheck, reads: LockReads) -> Packet {
         .then(Part::Commit, COMMIT)
 }
 
-/// The transactions of a forget batch as [`forget_branches`] takes them, for one shard.
+/// Extracts one shard's branches from a forget batch, for [`forget_branches`].
 pub fn branches_on(shard: ShardId, batch: &[Committed]) -> Vec<(Xid, LockSet)> {
     let all = batch.iter().flat_map(|one| one.branches.iter().map(move |branch| (one.xid, branch)));
     all.filter(|(_, (on, _))| *on == shard).map(|(xid, (_, locks))| (xid, locks.clone())).collect()
 }
 
-/// `participants` as read back; None when it is not what a packet wrote.
+/// Decodes a `participants` column; `None` if it is malformed.
 pub fn participants_of(bytes: &[u8]) -> Option<Vec<ShardId>> {
     let (ids, rest) = bytes.as_chunks::<4>();
     rest.is_empty().then(|| ids.iter().map(|id| ShardId(u32::from_be_bytes(*id))).collect())
@@ -552,7 +551,7 @@ fn condition(check: &LockCheck) -> String {
         let or = if condition.is_empty() { "" } else { " OR " };
         let _ = write!(condition, "{or}lock_key BETWEEN {} AND {}", hex(&first.0), hex(&last.0));
     }
-    // A statement that touches nothing meets nothing.
+    // A statement with no keys conflicts with nothing.
     if condition.is_empty() { "1 = 0".to_owned() } else { condition }
 }
 
@@ -565,7 +564,7 @@ fn list(keys: impl IntoIterator<Item = [u8; 16]>) -> String {
     keys.into_iter().map(|key| hex(&key)).collect::<Vec<_>>().join(", ")
 }
 
-/// Bytes as a literal that no setting of a session reads otherwise.
+/// Formats bytes as a hexadecimal literal, which no session setting can reinterpret.
 pub fn hex(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2 + 3);
     text.push_str("x'");

@@ -1,11 +1,10 @@
-//! What is left of a dead incarnation, taken away: its tombstones, its committed `gtx` rows,
-//! its fence rows. Pure, one attempt; run again later when it ends with
-//! [`Swept::NotYet`].
+//! The sweep of a dead incarnation: deletes its tombstones (ABORTED `gtx` rows), committed `gtx`
+//! rows and fence rows. No I/O. One attempt; retry later if it ends with [`Swept::NotYet`].
 //!
-//! A tombstone keeps a late decision out, so it goes only after the incarnation is fenced on
-//! *every* shard: then no packet of it can arrive any more. Then no new `branch` row can
-//! appear either, so one look at each shard that finds none is final. With the rows goes
-//! the watermark to its end, which refuses any resolver that still sleeps.
+//! A tombstone blocks a late decision, so it is deleted only after the incarnation is fenced on
+//! *every* shard, when none of its packets can still arrive. No new `branch` row can appear then
+//! either, so one count of zero on each shard is final. The watermark is raised to its maximum
+//! together with the deletes, which rejects any resolver that is still paused.
 
 use crate::{
     outcome::ALL,
@@ -17,10 +16,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long the outcomes of a fenced incarnation can still be asked for.
+/// How long the outcomes of a fenced incarnation's transactions can still be queried.
 pub const OUTCOMES_KEPT: Duration = Duration::from_secs(24 * 3_600);
 
-/// What the driver is to do. Each has one event.
+/// An instruction to the driver. Each step yields one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Count the incarnation's `branch` rows in the state PREPARED -> [`Event::Branches`].
@@ -28,38 +27,38 @@ pub enum Command {
     /// Set the watermark to `below`, delete the incarnation's `gtx` rows and its fence
     /// rows, in one local transaction -> [`Event::Swept`].
     Sweep {
-        /// Where.
+        /// The shard to sweep.
         shard: ShardId,
-        /// [`ALL`].
+        /// The new watermark; always [`ALL`].
         below: u64,
     },
-    /// The end of this attempt.
+    /// This attempt is finished.
     Finish(Swept),
 }
 
-/// What came of a command.
+/// An input to the sweep, usually the result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// First, once.
+    /// The first event, delivered once.
     Begin,
-    /// So many branches there are not settled.
+    /// This many branches are unresolved on this shard.
     Branches(ShardId, u64),
-    /// It is done there.
+    /// This shard was swept.
     Swept(ShardId),
-    /// The shard did not do what was asked.
+    /// A command failed on this shard.
     Failed(ShardId),
 }
 
-/// How the attempt ended.
+/// The result of a sweep attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Swept {
-    /// Nothing of the incarnation is left but its `dead_incarnation` rows and watermarks.
+    /// Only the incarnation's `incarnation` rows and watermarks remain.
     Clean,
-    /// Too early, or a shard did not answer, or branches are to be resolved first.
+    /// It is too early, a shard did not respond, or branches must be resolved first.
     NotYet,
 }
 
-/// The machine. See the file's head.
+/// The state machine of one sweep attempt.
 #[derive(Debug)]
 pub struct Sweep {
     incarnation: Incarnation,
@@ -67,7 +66,7 @@ pub struct Sweep {
     unanswered: BTreeSet<ShardId>,
     phase: Phase,
     rules: Rules,
-    /// When fencing was complete on every shard.
+    /// When fencing completed on every shard.
     fenced: Option<Instant>,
 }
 
@@ -80,7 +79,7 @@ enum Phase {
 }
 
 impl Sweep {
-    /// An attempt for an incarnation that was fenced everywhere at `fenced` (None: it is not).
+    /// Creates an attempt. `fenced` is when fencing completed on all shards; `None` if it has not.
     pub fn new(
         incarnation: Incarnation,
         shards: impl IntoIterator<Item = ShardId>,
@@ -92,12 +91,12 @@ impl Sweep {
         Self { incarnation, shards, unanswered, phase: Phase::Idle, rules, fenced }
     }
 
-    /// Whose rows are swept.
+    /// The incarnation that is being swept.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// One step.
+    /// Handles one event.
     pub fn step(&mut self, now: Instant, event: Event) -> Vec<Command> {
         match (self.phase, event) {
             (Phase::Idle, Event::Begin) => {

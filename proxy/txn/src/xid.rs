@@ -1,28 +1,28 @@
-//! Names of distributed transactions. A proxy incarnation's number comes from the metadata
-//! service and is never given out twice; the counter is the incarnation's own. No clock.
+//! Distributed transaction ids (xids). The metadata service issues each incarnation id only once,
+//! and the incarnation supplies the counter. No clock is involved.
 
 use shardline_model::id::Incarnation;
 use std::{fmt, str::FromStr};
 
-/// The name of one distributed transaction, shown as `17-4211`.
+/// The id of a distributed transaction, displayed as `17-4211`.
 ///
-/// On the servers it is `BINARY(16)`: both numbers big-endian, so that the rows of one
-/// incarnation are one range of the primary key, in the order in which they began to commit.
+/// Servers store it as `BINARY(16)` with both numbers big-endian, so an incarnation's rows form one
+/// primary key range, in the order in which their commits began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Xid {
-    /// Who coordinates it.
+    /// The incarnation that coordinates the transaction.
     pub incarnation: Incarnation,
     /// Counts the incarnation's distributed commits, from 1.
     pub counter: u64,
 }
 
 impl Xid {
-    /// As the servers store it.
+    /// Encodes the xid as the servers store it.
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.incarnation.0) << 64 | u128::from(self.counter)).to_be_bytes()
     }
 
-    /// From what the servers store.
+    /// Decodes an xid from its stored form.
     pub fn from_bytes(bytes: [u8; 16]) -> Self {
         let both = u128::from_be_bytes(bytes);
         Self { incarnation: Incarnation((both >> 64) as u64), counter: both as u64 }
@@ -35,9 +35,9 @@ impl fmt::Display for Xid {
     }
 }
 
-/// A text is not the name of a distributed transaction.
+/// A string that is not a valid xid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not the name of a distributed transaction, which looks like 17-4211")]
+#[error("{text:?} is not a valid distributed transaction id; expected a value such as 17-4211")]
 pub struct XidError {
     text: String,
 }

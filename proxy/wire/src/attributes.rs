@@ -1,5 +1,5 @@
-//! Query attributes: named values that clients of MySQL send with a statement and that are no part of it. They are taken
-//! off the command, so that nobody behind has to know of them.
+//! Query attributes: named values that MySQL clients send alongside a statement. They are stripped
+//! from the command here, so that later stages need not handle them.
 //!
 //! Source: "COM_QUERY" and "COM_STMT_EXECUTE" of the MySQL source documentation.
 
@@ -12,22 +12,22 @@ use crate::{
 };
 use bytes::{BufMut, BytesMut};
 
-/// Flag of COM_STMT_EXECUTE: there are values, though the statement may have no parameters.
+/// `PARAMETER_COUNT_AVAILABLE`: a count is sent even if the statement has no parameters.
 const COUNT_AVAILABLE: u8 = 8;
-/// Values of a command at most, as many as a statement may have parameters.
+/// Maximum number of values per command, equal to the limit on statement parameters.
 const VALUES_MAX: u64 = u16::MAX as u64;
-/// Where the flags of COM_STMT_EXECUTE stand, and what comes behind the statement's number and them.
+/// Offset of the flags in COM_STMT_EXECUTE, and the length of its fixed header, in bytes.
 const FLAGS: usize = 5;
 const EXECUTE_HEAD: usize = 10;
 
-/// What an execution's values are: types, and names where they are attributes.
+/// The type and name of one value in a command. Only attributes have a non-empty name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
     kind: ParameterType,
     name: Box<str>,
 }
 
-/// Texts by name. Other values are left out.
+/// Query attributes as (name, value) pairs. Values that are not UTF-8 strings are omitted.
 pub type Attributes = Vec<(Box<str>, Box<str>)>;
 
 fn count(reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
@@ -59,22 +59,22 @@ fn text(value: Value<'_>) -> Option<Box<str>> {
     std::str::from_utf8(bytes).ok().map(Into::into)
 }
 
-/// Where the text begins in the payload of a COM_QUERY with attributes, and these.
+/// Parses a COM_QUERY with attributes. Returns the offset of the SQL text, and the attributes.
 ///
 /// # Errors
-/// The packet has another shape.
+/// The packet is malformed.
 pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
     let mut reader = Reader::new(payload);
     reader.u8("command")?;
     let count = count(&mut reader)?;
-    if reader.lenenc("attribute sets")? != 1 {
-        return Err(DecodeError::Invalid { field: "attribute sets" });
+    if reader.lenenc("parameter set count")? != 1 {
+        return Err(DecodeError::Invalid { field: "parameter set count" });
     }
     let mut attributes = Vec::new();
     if count > 0 {
         let nulls = reader.bytes(count.div_ceil(8), "null bitmap")?;
-        if reader.u8("new types")? != 1 {
-            return Err(DecodeError::Invalid { field: "new types" });
+        if reader.u8("new parameters bound flag")? != 1 {
+            return Err(DecodeError::Invalid { field: "new parameters bound flag" });
         }
         for (index, Sent { kind, name }) in sent(&mut reader, count)?.into_iter().enumerate() {
             if is_null(nulls, index) {
@@ -87,11 +87,11 @@ pub fn of_query(payload: &[u8]) -> Result<(usize, Attributes), DecodeError> {
     Ok((payload.len() - reader.remaining(), attributes))
 }
 
-/// The payload of a COM_STMT_EXECUTE as clients send it that know of no attributes, and these. `known` is what the
-/// execution before sent, when that had attributes; it is kept up to date.
+/// Splits a COM_STMT_EXECUTE into a payload without attributes, and the attributes. `known` holds
+/// the types and names of the previous execution, if it had attributes, and is updated.
 ///
 /// # Errors
-/// The packet has another shape, or fewer values without names than the statement has `parameters`.
+/// The packet is malformed, or has fewer unnamed values than the statement has `parameters`.
 pub fn of_execute(
     payload: &[u8],
     parameters: usize,
@@ -109,14 +109,14 @@ pub fn of_execute(
         return Ok((plain, attributes));
     }
     let nulls = reader.bytes(count.div_ceil(8), "null bitmap")?;
-    let is_new = reader.u8("new types")? == 1;
+    let is_new = reader.u8("new parameters bound flag")? == 1;
     if is_new {
         let sent = sent(&mut reader, count)?;
         *known = Some(sent);
     }
     let none_named = |all: &Vec<Sent>| all.iter().all(|one| one.name.is_empty());
     if count == parameters && known.as_ref().is_none_or(none_named) {
-        // Nothing but the names, which are empty, has to go.
+        // No attributes: only the empty names must be removed.
         plain.put_slice(nulls);
         plain.put_u8(is_new.into());
         if let Some(all) = known.take().filter(|_| is_new) {
@@ -132,7 +132,7 @@ pub fn of_execute(
         return Err(DecodeError::Invalid { field: "attribute count" });
     }
     if parameters == 0 {
-        // Such a packet ends here; its attributes are behind.
+        // Without parameters the plain payload ends here; only attributes remain.
         read_all(&mut reader, all, nulls, long, &mut attributes, |_, _| {})?;
         return Ok((plain, attributes));
     }
@@ -148,7 +148,7 @@ pub fn of_execute(
     Ok((plain, attributes))
 }
 
-/// Reads all values: attributes are gathered, parameters given on as they are in the packet, None for NULL.
+/// Reads all values. Collects attributes and passes raw parameters to `parameter` (`None`: NULL).
 fn read_all(
     reader: &mut Reader<'_>,
     all: &[Sent],
@@ -186,13 +186,13 @@ fn put_type(out: &mut BytesMut, kind: ParameterType) {
 }
 
 impl Payload {
-    /// Takes the attributes off a COM_QUERY that is sent with some.
+    /// Removes the attributes from a COM_QUERY payload and returns them.
     ///
     /// # Errors
-    /// As [`of_query`].
+    /// See [`of_query`].
     pub fn take_query_attributes(&mut self) -> Result<Attributes, DecodeError> {
         let (start, attributes) = of_query(self)?;
-        // The byte before the text leads it now.
+        // The byte before the SQL text becomes the command byte.
         self.skip(start - 1);
         if let Some(first) = self.first_mut() {
             *first = code::QUERY;
@@ -229,7 +229,7 @@ mod tests {
         }
     }
 
-    /// An execution of `? and ?` with 7 and 'b', as a client sends it that has a name for each value.
+    /// Builds a COM_STMT_EXECUTE of `? and ?` with 7 and 'b', in the query attributes format.
     fn execution(with_types: bool, attribute: Option<&str>) -> BytesMut {
         let mut payload = BytesMut::from(&b"\x17\x05\0\0\0\x08\x01\0\0\0"[..]);
         payload.put_u8(2 + u8::from(attribute.is_some()));
@@ -267,7 +267,7 @@ mod tests {
         let execute = Execute::decode(&plain, 2, Some(&[number, text]), &long).unwrap();
         assert_eq!(execute.values.as_slice(), values);
 
-        // With one, also when its type is known from before.
+        // With an attribute, including when its type was sent in an earlier execution.
         for with_types in [true, false] {
             let payload = execution(with_types, Some("name"));
             let (plain, attributes) = of_execute(&payload, 2, &mut known, &long).unwrap();

@@ -1,5 +1,5 @@
-//! Password proofs of `mysql_native_password` and `caching_sha2_password`: pure functions, bounded
-//! cache, RSA. Who speaks when is `handshake`'s matter.
+//! Cryptography of the authentication plugins: pure functions, a bounded cache, and RSA. The packet
+//! exchange is in [`crate::handshake`].
 
 pub mod cache;
 pub mod ed25519;
@@ -13,17 +13,17 @@ pub use rsa::{RsaError, RsaKey};
 pub use scramble::Scramble;
 pub use verifier::{Sha2Verifier, VerifierError, Verifiers};
 
-/// An authentication method that both sides can do.
+/// An authentication plugin supported on both the client and the server side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Plugin {
-    /// `mysql_native_password`: SHA-1, challenge and response.
+    /// `mysql_native_password`: SHA-1 challenge-response.
     Native,
-    /// `caching_sha2_password`: SHA-256, a cache of proofs, and a full exchange on a miss.
+    /// `caching_sha2_password`: SHA-256, with full authentication on a cache miss.
     CachingSha2,
 }
 
 impl Plugin {
-    /// The name on the wire.
+    /// Returns the plugin name used in the handshake.
     pub fn name(self) -> &'static str {
         match self {
             Self::Native => "mysql_native_password",
@@ -31,7 +31,7 @@ impl Plugin {
         }
     }
 
-    /// The plugin of that name, if it is one of these.
+    /// Looks up a plugin by name; `None` if it is not supported.
     pub fn named(name: &[u8]) -> Option<Self> {
         [Self::Native, Self::CachingSha2]
             .into_iter()

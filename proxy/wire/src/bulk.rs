@@ -1,4 +1,4 @@
-//! COM_STMT_BULK_EXECUTE of MariaDB: a prepared statement with many rows of parameters in one command.
+//! MariaDB's COM_STMT_BULK_EXECUTE, which runs a prepared statement with many parameter rows.
 
 use smallvec::SmallVec;
 
@@ -7,33 +7,33 @@ use crate::cursor::{DecodeError, Reader};
 use crate::statement::{ParameterType, ParameterTypes, decode_types};
 use crate::value::Value;
 
-/// The types are in the packet.
+/// `SEND_TYPES_TO_SERVER`: the packet contains the parameter types.
 const TYPES: u16 = 128;
 
-/// What a row says of one parameter.
+/// One parameter in a row of a bulk execution.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum BulkParameter<'a> {
     /// A value, or NULL.
     Value(Value<'a>),
-    /// The column's default.
+    /// Use the column's default value.
     Default,
-    /// The column is left as it is; in a new row its default.
+    /// Leave the column unchanged, or use its default value in a new row.
     Ignore,
 }
 
-/// A decoded command. Its rows are read one by one.
+/// A decoded COM_STMT_BULK_EXECUTE, whose rows are read one at a time.
 #[derive(Clone, Debug)]
 pub struct BulkExecute<'a> {
-    /// The types, when this packet brings them; to be kept for the next execution.
+    /// The parameter types, if this packet includes them. Keep them for later executions.
     pub new_types: Option<ParameterTypes>,
     rows: Reader<'a>,
 }
 
 impl<'a> BulkExecute<'a> {
-    /// Decodes a payload, command byte included, for a statement of `parameters` parameters, which has some.
+    /// Decodes a payload, including the command byte. `parameters` must be at least 1.
     ///
     /// # Errors
-    /// The packet ends too early, or is of another command.
+    /// The packet is truncated or is a different command.
     pub fn decode(payload: &'a [u8], parameters: usize) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         if reader.u8("command")? != code::STMT_BULK_EXECUTE {
@@ -51,10 +51,10 @@ impl<'a> BulkExecute<'a> {
         Ok(Self { new_types, rows: reader })
     }
 
-    /// The next row; None behind the last one.
+    /// Reads the next row; `None` after the last one.
     ///
     /// # Errors
-    /// The packet ends inside of it, or says what is not known.
+    /// The row is truncated, or has an invalid indicator or value.
     pub fn next_row(
         &mut self,
         types: &[ParameterType],

@@ -1,7 +1,7 @@
-//! Capability flags of the handshake.
+//! Capability flags, negotiated in the handshake.
 //!
-//! Source: "Capabilities Flags" of the MySQL source documentation, and MariaDB's "Connection" for its own (the upper 32
-//! bits). Those follow in a packet whose bit 0 is clear.
+//! Sources: "Capabilities Flags" of the MySQL source documentation, and MariaDB's "Connection" page
+//! for its extended capabilities (the upper 32 bits), which are sent only when bit 0 is clear.
 
 use bitflags::bitflags;
 use std::fmt;
@@ -12,49 +12,49 @@ pub struct Capabilities(u64);
 
 bitflags! {
     impl Capabilities: u64 {
-        /// Long passwords; in MariaDB's words CLIENT_MYSQL: no extended flags follow.
+        /// Long passwords. MariaDB calls it CLIENT_MYSQL: no extended capabilities follow.
         const LONG_PASSWORD = 1 << 0;
-        /// Affected rows count the rows found, not those changed.
+        /// The affected-rows count is the number of rows matched, not changed.
         const FOUND_ROWS = 1 << 1;
-        /// Column flags have two bytes.
+        /// Column flags are 2 bytes long.
         const LONG_FLAG = 1 << 2;
-        /// A database may be named in the handshake.
+        /// The handshake response may name a default database.
         const CONNECT_WITH_DB = 1 << 3;
         /// `db.table.column` is not allowed.
         const NO_SCHEMA = 1 << 4;
         /// zlib compression.
         const COMPRESS = 1 << 5;
-        /// ODBC client; changes nothing.
+        /// The client is an ODBC client. No effect.
         const ODBC = 1 << 6;
         /// LOAD DATA LOCAL INFILE.
         const LOCAL_FILES = 1 << 7;
         /// Spaces before `(` are ignored.
         const IGNORE_SPACE = 1 << 8;
-        /// The protocol of version 4.1, which this crate demands.
+        /// The 4.1 protocol, which this crate requires.
         const PROTOCOL_41 = 1 << 9;
-        /// `interactive_timeout` instead of `wait_timeout`.
+        /// Use `interactive_timeout` instead of `wait_timeout`.
         const INTERACTIVE = 1 << 10;
-        /// TLS can be started by an SSLRequest.
+        /// The client can switch to TLS with an SSLRequest packet.
         const SSL = 1 << 11;
-        /// The client ignores SIGPIPE; changes nothing.
+        /// The client ignores SIGPIPE. No effect.
         const IGNORE_SIGPIPE = 1 << 12;
         /// Status flags are sent.
         const TRANSACTIONS = 1 << 13;
         /// Unused since 4.1.
         const RESERVED = 1 << 14;
-        /// Challenge and response authentication of 4.1.
+        /// The 4.1 challenge-response authentication.
         const SECURE_CONNECTION = 1 << 15;
-        /// Several statements in one COM_QUERY.
+        /// Multiple statements in one COM_QUERY.
         const MULTI_STATEMENTS = 1 << 16;
-        /// Several results for one COM_QUERY.
+        /// Multiple result sets for one COM_QUERY.
         const MULTI_RESULTS = 1 << 17;
-        /// Several results for one COM_STMT_EXECUTE.
+        /// Multiple result sets for one COM_STMT_EXECUTE.
         const PS_MULTI_RESULTS = 1 << 18;
-        /// Authentication plugins are named.
+        /// Pluggable authentication.
         const PLUGIN_AUTH = 1 << 19;
         /// Connection attributes are sent.
         const CONNECT_ATTRS = 1 << 20;
-        /// The authentication response has a length-encoded length.
+        /// The auth response is a length-encoded string.
         const PLUGIN_AUTH_LENENC = 1 << 21;
         /// The client can handle expired passwords.
         const CAN_HANDLE_EXPIRED_PASSWORDS = 1 << 22;
@@ -66,25 +66,25 @@ bitflags! {
         const OPTIONAL_RESULTSET_METADATA = 1 << 25;
         /// zstd compression.
         const ZSTD_COMPRESSION = 1 << 26;
-        /// Parameters in COM_QUERY.
+        /// Query attributes in COM_QUERY and COM_STMT_EXECUTE.
         const QUERY_ATTRIBUTES = 1 << 27;
-        /// Several authentication factors.
+        /// Multifactor authentication.
         const MULTI_FACTOR = 1 << 28;
-        /// Extensible flags.
+        /// Reserved for extending the capability flags.
         const EXTENSION = 1 << 29;
         /// The client verifies the server's certificate by password (MariaDB) or by default (MySQL).
         const SSL_VERIFY_SERVER_CERT = 1 << 30;
         /// The client keeps its options after a failed connect.
         const REMEMBER_OPTIONS = 1 << 31;
-        /// Of MariaDB: COM_STMT_BULK_EXECUTE, and commands on the statement that is being prepared.
+        /// MariaDB: COM_STMT_BULK_EXECUTE, and commands pipelined after COM_STMT_PREPARE.
         const BULK_OPERATIONS = 1 << 34;
-        /// Of MariaDB: columns say what their type does not, such as `json` and `uuid`.
+        /// MariaDB: column definitions carry extended type information, such as `json` or `uuid`.
         const EXTENDED_METADATA = 1 << 35;
-        /// No flag.
+        /// The empty set.
         const NONE = 0;
-        /// What a server made of this crate can do, TLS aside: `SSL` is added when TLS is configured.
-        /// Flags that need the caller's help (FOUND_ROWS, MULTI_STATEMENTS, IGNORE_SPACE, SESSION_TRACK)
-        /// are included: a caller that does not honour one removes it from its configuration.
+        /// The capabilities that the server side supports. `SSL` is added when TLS is configured.
+        /// Flags that the caller must implement (FOUND_ROWS, MULTI_STATEMENTS, IGNORE_SPACE,
+        /// SESSION_TRACK) are included; a caller that does not support one must remove it.
         const SERVER = Self::LONG_PASSWORD.bits()
                 | Self::FOUND_ROWS.bits()
                 | Self::LONG_FLAG.bits()
@@ -108,7 +108,7 @@ bitflags! {
                 | Self::DEPRECATE_EOF.bits()
                 | Self::ZSTD_COMPRESSION.bits()
                 | Self::QUERY_ATTRIBUTES.bits();
-        /// What a client made of this crate asks for by default; what the server lacks is left out.
+        /// The capabilities that the client side requests by default, if the server offers them.
         const CLIENT = Self::LONG_PASSWORD.bits()
                 | Self::LONG_FLAG.bits()
                 | Self::PROTOCOL_41.bits()
@@ -126,17 +126,17 @@ bitflags! {
 }
 
 impl Capabilities {
-    /// The set with exactly these bits, and MariaDB's own.
+    /// Builds a set from the standard `bits` and MariaDB's extended capabilities, `own`.
     pub const fn from_halves(bits: u32, own: u32) -> Self {
         Self(bits as u64 | (own as u64) << 32)
     }
 
-    /// The bits as sent: none of MariaDB's own are there beside bit 0.
+    /// Returns the lower 32 bits as sent. Bit 0 is cleared if any extended capability is set.
     pub const fn mysql_bits(self) -> u32 {
         self.0 as u32 & if self.mariadb_bits() == 0 { u32::MAX } else { !1 }
     }
 
-    /// MariaDB's own bits.
+    /// Returns MariaDB's extended capabilities (the upper 32 bits).
     pub const fn mariadb_bits(self) -> u32 {
         (self.0 >> 32) as u32
     }

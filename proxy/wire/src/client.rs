@@ -1,4 +1,4 @@
-//! Connecting to a server: the driver of `handshake::client_side`, with time limit.
+//! Connects to a server: runs the client side of the handshake over a socket, with a timeout.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,54 +18,54 @@ use crate::status::Status;
 use crate::stream::Stream;
 use crate::tls::{self, TlsError};
 
-/// Where a server listens.
+/// A server address.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Address {
-    /// Host name or address, and port.
+    /// Host name or IP address, and port.
     Tcp(String, u16),
     /// Path of a Unix socket.
     Unix(PathBuf),
 }
 
-/// How TLS is used.
+/// TLS settings for a connection to a server.
 #[derive(Clone, Debug)]
 pub struct ClientTls {
-    /// The configuration, from `tls::client_config`.
+    /// The rustls configuration, from [`tls::client_config`].
     pub config: Arc<rustls::ClientConfig>,
-    /// The name in the server's certificate.
+    /// The name expected in the server's certificate.
     pub server_name: String,
 }
 
-/// How to connect.
+/// Options for connecting to a server.
 #[derive(Clone)]
 pub struct ConnectOptions {
-    /// Where the server is.
+    /// The server address.
     pub address: Address,
     /// User name.
     pub user: String,
     /// Password; empty for none.
     pub password: String,
-    /// Database to start with.
+    /// The initial default database, if any.
     pub database: Option<String>,
-    /// TLS; a server without it is refused then.
+    /// TLS settings. If set, connecting to a server without TLS fails.
     pub tls: Option<ClientTls>,
-    /// Capabilities that are wanted; those that the server lacks are left out.
+    /// The requested capabilities. Those that the server lacks are dropped.
     pub capabilities: Capabilities,
-    /// Collation number.
+    /// The connection's collation id.
     pub charset: u8,
     /// Connection attributes.
     pub attributes: Attributes,
-    /// Whether to take a public key from the server over an open connection. Someone in the middle
-    /// could put in a key of their own and read the password.
+    /// Whether to request the server's RSA public key over an unencrypted connection. A
+    /// man-in-the-middle could substitute another key and read the password.
     pub ask_public_key: bool,
-    /// Time for connecting and logging in.
+    /// Timeout for connecting and authenticating.
     pub connect_timeout: Duration,
-    /// Largest payload that is taken, in bytes.
+    /// Maximum size of a received payload, in bytes.
     pub max_allowed_packet: usize,
 }
 
 impl ConnectOptions {
-    /// Options with defaults: no password, no database, no TLS.
+    /// Creates default options: no password, no database, no TLS.
     pub fn new(address: Address, user: impl Into<String>) -> Self {
         Self {
             address,
@@ -93,58 +93,58 @@ impl std::fmt::Debug for ConnectOptions {
     }
 }
 
-/// A connection to a server, logged in and idle.
+/// An authenticated, idle connection to a server.
 #[derive(Debug)]
 pub struct Backend {
-    /// The connection.
+    /// The underlying packet connection.
     pub connection: Connection,
-    /// The server's version without MariaDB's `5.5.5-`.
+    /// The server version, without MariaDB's `5.5.5-` prefix.
     pub server_version: String,
-    /// Whether the server is a MariaDB.
+    /// Whether the server is MariaDB.
     pub mariadb: bool,
-    /// The server's number of the connection, for KILL.
+    /// The connection id on the server, as used by KILL.
     pub connection_id: u32,
-    /// Capabilities of both sides.
+    /// The negotiated capabilities.
     pub capabilities: Capabilities,
-    /// The collation that was asked for.
+    /// The requested collation id.
     pub charset: u8,
-    /// Status flags after the login.
+    /// The server status flags after authentication.
     pub status: Status,
 }
 
-/// Why a connection could not be made.
+/// Why connecting to a server failed.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The socket could not be connected.
     #[error("cannot connect to {address:?}")]
     Socket {
-        /// Where to.
+        /// The server address.
         address: Address,
-        /// The error.
+        /// The underlying I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// It took too long.
-    #[error("no connection to {address:?} in time")]
+    /// The connect timeout expired.
+    #[error("timed out connecting to {address:?}")]
     TimedOut {
-        /// Where to.
+        /// The server address.
         address: Address,
     },
-    /// The connection broke during the login.
-    #[error("the connection broke during the login")]
+    /// The connection was lost during the handshake.
+    #[error("connection lost during the handshake")]
     Connection(#[from] ConnectionError),
-    /// The login failed.
-    #[error("cannot log in")]
+    /// The handshake or authentication failed.
+    #[error("login failed")]
     Login(#[from] ClientError),
-    /// TLS could not be started.
-    #[error("cannot start TLS")]
+    /// The TLS handshake failed.
+    #[error("TLS handshake failed")]
     Tls(#[source] std::io::Error),
-    /// The TLS options make no sense.
-    #[error("cannot use the TLS options")]
+    /// The TLS options are invalid.
+    #[error("invalid TLS options")]
     TlsOptions(#[from] TlsError),
 }
 
-/// Connects and logs in.
+/// Connects to a server and authenticates.
 pub async fn connect(options: &ConnectOptions) -> Result<Backend, ConnectError> {
     let late = || ConnectError::TimedOut { address: options.address.clone() };
     timeout(options.connect_timeout, connect_now(options)).await.map_err(|_| late())?
@@ -164,7 +164,7 @@ async fn open(address: &Address) -> std::io::Result<Stream> {
     })
 }
 
-/// Logs in over a stream that is connected already. No time limit.
+/// Authenticates over an already connected stream, with no timeout.
 pub async fn log_in(
     stream: impl Into<Stream>,
     options: &ConnectOptions,

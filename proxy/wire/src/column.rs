@@ -1,4 +1,4 @@
-//! Column definitions (ColumnDefinition41), as sent before rows and in prepare responses.
+//! Column definitions (ColumnDefinition41), as sent in result sets and prepare responses.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -15,50 +15,50 @@ pub const PRIMARY_KEY: u16 = 0x0002;
 pub const UNSIGNED: u16 = 0x0020;
 /// Column flag: binary collation.
 pub const BINARY: u16 = 0x0080;
-/// Column flag: a number, for clients that pad.
+/// Column flag: numeric, which clients use for alignment.
 pub const NUM: u16 = 0x8000;
 
-/// The most columns of a result. Tables have 4,096 at most, a list of expressions may be longer.
+/// Maximum number of columns in a result set. A select list may exceed a table's limit of 4,096.
 pub const COLUMNS_MAX: usize = 65_535;
 
-/// What a client is told about one column. Texts are slices of the packet they came in.
+/// The metadata of one result column. String fields are slices of the received packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnDefinition {
-    /// Database; empty for expressions.
+    /// The database name; empty for expressions.
     pub schema: Bytes,
-    /// Table or its alias.
+    /// The table name or alias.
     pub table: Bytes,
-    /// Table.
+    /// The original table name.
     pub org_table: Bytes,
     /// Column name or alias.
     pub name: Bytes,
-    /// Column name in the table.
+    /// The original column name.
     pub org_name: Bytes,
-    /// Collation number.
+    /// The collation id.
     pub charset: u16,
     /// Display length in bytes.
     pub length: u32,
-    /// Type.
+    /// The column type.
     pub kind: ColumnType,
-    /// Flags.
+    /// The column flags, such as [`NOT_NULL`].
     pub flags: u16,
-    /// Digits after the point; 0x1f for floating, 0x27 for other dynamic.
+    /// Digits after the point; 0x1f for floating-point values, 0x27 for other dynamic values.
     pub decimals: u8,
-    /// What MariaDB says beside the type, as it is sent; None where the other side does not know of it.
+    /// MariaDB's raw extended type information; `None` without `EXTENDED_METADATA`.
     pub extended: Option<Bytes>,
-    /// Default value, only in answers to COM_FIELD_LIST: `None` there is SQL NULL.
+    /// The default value, only in COM_FIELD_LIST responses. `Some(None)` is SQL NULL.
     pub default: Option<Option<Bytes>>,
 }
 
-/// Bytes of the part that every definition ends with, behind its length.
+/// Size in bytes of the fixed-length fields that end a definition, excluding their length prefix.
 const FIXED_BYTES: usize = 0x0c;
-/// Collation utf8mb4_general_ci.
+/// The collation id of utf8mb4_general_ci.
 pub const UTF8MB4_GENERAL_CI: u16 = 45;
-/// Collation number of binary data and of numbers.
+/// The collation id of binary strings and numbers.
 pub const BINARY_CHARSET: u16 = 63;
 
 impl ColumnDefinition {
-    /// A column of text that a proxy makes itself.
+    /// Creates a string column for a result set that the proxy generates.
     pub fn text(name: impl Into<String>, length: u32) -> Self {
         Self {
             schema: Bytes::new(),
@@ -76,7 +76,7 @@ impl ColumnDefinition {
         }
     }
 
-    /// A column of integers that a proxy makes itself.
+    /// Creates a BIGINT column for a result set that the proxy generates.
     pub fn integer(name: impl Into<String>, unsigned: bool) -> Self {
         let flags = if unsigned { BINARY | NUM | UNSIGNED } else { BINARY | NUM };
         Self {
@@ -88,12 +88,12 @@ impl ColumnDefinition {
         }
     }
 
-    /// Whether integers of the column are unsigned.
+    /// Whether the column has the `UNSIGNED` flag.
     pub fn unsigned(&self) -> bool {
         self.flags & UNSIGNED != 0
     }
 
-    /// Appends the payload for a client of these capabilities.
+    /// Appends the payload, adding or removing extended metadata to match `capabilities`.
     pub fn encode_for(&self, capabilities: Capabilities, out: &mut BytesMut) {
         let wanted = capabilities.contains(Capabilities::EXTENDED_METADATA);
         if wanted == self.extended.is_some() {
@@ -125,7 +125,7 @@ impl ColumnDefinition {
         }
     }
 
-    /// Decodes a payload; texts share its memory.
+    /// Decodes a payload. String fields share its memory.
     pub fn decode(payload: &Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         reader.lenenc_bytes("catalog")?;
@@ -135,7 +135,7 @@ impl ColumnDefinition {
         let org_table = text("original table")?;
         let name = text("column name")?;
         let org_name = text("original column name")?;
-        // What MariaDB adds stands before the part that all end with.
+        // MariaDB's extended metadata precedes the fixed-length fields.
         let is_end = |mut reader: Reader<'_>| {
             let rest = reader.rest();
             rest.len() == 1 + FIXED_BYTES && rest[0] == 0x0c
@@ -147,8 +147,8 @@ impl ColumnDefinition {
             reader = behind;
         }
         let extended = extended.map(|added| payload.slice_ref(added));
-        if reader.lenenc("fixed part")? < 0x0c {
-            return Err(DecodeError::Invalid { field: "fixed part" });
+        if reader.lenenc("length of fixed-length fields")? < 0x0c {
+            return Err(DecodeError::Invalid { field: "length of fixed-length fields" });
         }
         let charset = reader.u16("charset")?;
         let length = reader.u32("column length")?;

@@ -1,10 +1,10 @@
-//! Commands that a client sends: decoded with slices of the packet, and encoded for servers.
+//! Command phase packets: zero-copy decoding of client commands, and encoding for servers.
 
 use bytes::{BufMut, BytesMut};
 
 use crate::cursor::{DecodeError, Reader};
 
-/// First byte of a command packet.
+/// Command codes: the first byte of a command packet.
 #[expect(missing_docs, reason = "the names are the protocol's own")]
 pub mod code {
     pub const SLEEP: u8 = 0x00;
@@ -31,77 +31,77 @@ pub mod code {
     pub const STMT_BULK_EXECUTE: u8 = 0xfa;
 }
 
-/// A command with its arguments, as slices of the packet.
+/// A client command. Its arguments are slices of the packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
-    /// The client leaves; there is no answer.
+    /// COM_QUIT: closes the connection. No response.
     Quit,
-    /// Sets the default database.
+    /// COM_INIT_DB: sets the default database.
     InitDb(&'a [u8]),
-    /// A statement's text.
+    /// COM_QUERY: executes SQL text.
     Query(&'a [u8]),
-    /// The columns of a table.
+    /// COM_FIELD_LIST: lists the columns of a table.
     FieldList {
         /// Table name.
         table: &'a [u8],
         /// Pattern for column names; empty for all.
         pattern: &'a [u8],
     },
-    /// A line of figures.
+    /// COM_STATISTICS: returns server statistics as one line of text.
     Statistics,
-    /// The process list as a result set.
+    /// COM_PROCESS_INFO: returns the process list as a result set.
     ProcessInfo,
-    /// Kills a connection.
+    /// COM_PROCESS_KILL: kills the connection with this id.
     ProcessKill(u32),
-    /// Writes debug information to the server's log.
+    /// COM_DEBUG: writes debug information to the server's log.
     Debug,
-    /// Asks whether the server is there.
+    /// COM_PING: checks that the server is alive.
     Ping,
-    /// Logs in anew; decoded by `handshake::ChangeUser`, for it depends on the capabilities.
+    /// COM_CHANGE_USER, undecoded: `ChangeUser::decode` needs the connection's capabilities.
     ChangeUser(&'a [u8]),
-    /// Prepares a statement's text.
+    /// COM_STMT_PREPARE: prepares SQL text.
     StmtPrepare(&'a [u8]),
-    /// Executes a prepared statement: the whole payload, for `statement::Execute`.
+    /// COM_STMT_EXECUTE: executes a prepared statement. `Execute::decode` reads the parameters.
     StmtExecute {
-        /// Number of the statement.
+        /// The prepared statement id.
         statement_id: u32,
         /// The whole payload, command byte included.
         payload: &'a [u8],
     },
-    /// Executes a prepared statement with several rows of parameters: the whole payload, for `bulk::BulkExecute`.
+    /// COM_STMT_BULK_EXECUTE: executes with many parameter rows, read by `BulkExecute::decode`.
     StmtBulkExecute {
-        /// Number of the statement.
+        /// The prepared statement id.
         statement_id: u32,
         /// The whole payload, command byte included.
         payload: &'a [u8],
     },
-    /// A piece of a parameter's value; there is no answer.
+    /// COM_STMT_SEND_LONG_DATA: sends a chunk of a parameter value. No response.
     StmtSendLongData {
-        /// Number of the statement.
+        /// The prepared statement id.
         statement_id: u32,
-        /// Index of the parameter.
+        /// The zero-based parameter index.
         parameter: u16,
-        /// The piece.
+        /// The data to append to the parameter's value.
         data: &'a [u8],
     },
-    /// Forgets a statement; there is no answer.
+    /// COM_STMT_CLOSE: deallocates a prepared statement. No response.
     StmtClose(u32),
-    /// Forgets a statement's long data and cursor.
+    /// COM_STMT_RESET: discards a prepared statement's long data and closes its cursor.
     StmtReset(u32),
-    /// Fetches rows of a cursor.
+    /// COM_STMT_FETCH: fetches rows from a cursor.
     StmtFetch {
-        /// Number of the statement.
+        /// The prepared statement id.
         statement_id: u32,
-        /// Rows wanted at most.
+        /// Maximum number of rows to fetch.
         rows: u32,
     },
-    /// 0: several statements in one query are allowed; 1: they are not.
+    /// COM_SET_OPTION: 0 enables multi-statement queries and 1 disables them.
     SetOption(u16),
-    /// Sets the session back without a new login.
+    /// COM_RESET_CONNECTION: resets the session state without reauthenticating.
     ResetConnection,
-    /// Asks for a server's changes as they come, as replicas do.
+    /// COM_BINLOG_DUMP or COM_BINLOG_DUMP_GTID: requests a binlog stream, as a replica does.
     BinlogDump,
-    /// A command that is not known here, or one that only servers and replicas use.
+    /// An unknown command, or one that only servers and replicas use.
     Unknown(u8),
 }
 

@@ -1,5 +1,5 @@
-//! The compressed protocol: a stream over another one, whose frames hold parts of packets, deflated by zlib or
-//! zstd where that makes them smaller. What is in the frames is the connection's business.
+//! The compressed protocol, as a stream wrapper. Each frame (compressed packet) carries a slice of
+//! the packet stream, uninterpreted, and uses zlib or zstd if that makes it smaller.
 //!
 //! Source: "Compression" of the MySQL source documentation.
 
@@ -13,40 +13,40 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Length of a frame's header: its length, number, and its length before compression.
+/// Size of a frame header: compressed length, sequence id and uncompressed length.
 const HEADER_LENGTH: usize = 7;
-/// The most bytes of a frame, compressed or not.
+/// Maximum size of a frame's payload in bytes, compressed or not.
 const FRAME_MAX: usize = 0xff_ffff;
-/// The most bytes that are put into one frame here: what waits for one is bounded.
+/// Maximum number of bytes written per frame, which bounds the send buffer.
 const CHUNK_MAX: usize = 64 * 1024;
-/// Less than this is not worth it.
+/// Payloads of fewer bytes than this are sent uncompressed.
 const COMPRESS_MIN: usize = 50;
-/// How much is read at once.
+/// Size of one read from the underlying stream, in bytes.
 const READ_BYTES: usize = 16 * 1024;
 
-/// How frames are compressed.
+/// The compression algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     /// CLIENT_COMPRESS.
     Zlib,
-    /// CLIENT_ZSTD_COMPRESSION_ALGORITHM, with the client's level.
+    /// CLIENT_ZSTD_COMPRESSION_ALGORITHM, with the compression level.
     Zstd(u8),
 }
 
-/// A stream of frames.
+/// A stream that uses the compressed protocol.
 #[derive(Debug)]
 pub struct Compressed {
     inner: Stream,
     method: Method,
-    /// Bytes of frames that are not complete yet.
+    /// Received bytes that do not form a complete frame yet.
     received: BytesMut,
-    /// What frames have brought.
+    /// Decompressed bytes not read yet.
     plain: BytesMut,
-    /// Frames that are not sent yet.
+    /// Encoded frames not sent yet.
     unsent: BytesMut,
-    /// The number of the next frame, in either direction.
+    /// The sequence id of the next frame, in either direction.
     sequence: u8,
-    /// Whether frames have begun: the end of the login comes before them.
+    /// Whether writes are compressed yet. The last handshake packets are sent uncompressed.
     begun: bool,
 }
 
@@ -55,30 +55,30 @@ fn damaged(what: &'static str) -> io::Error {
 }
 
 impl Compressed {
-    /// Frames over a stream, from the next byte on.
+    /// Wraps a stream. Compression starts immediately.
     pub fn new(inner: Stream, method: Method) -> Self {
         let empty = BytesMut::new;
         let (received, plain, unsent) = (empty(), empty(), empty());
         Self { inner, method, received, plain, unsent, sequence: 0, begun: true }
     }
 
-    /// Frames from the end of the next flush on: what ends a login is not in one.
+    /// Wraps a stream. Writes are compressed only after the next flush, which ends the handshake.
     pub fn after_flush(inner: Stream, method: Method) -> Self {
         Self { begun: false, ..Self::new(inner, method) }
     }
 
-    /// The stream below.
+    /// Returns the underlying stream.
     pub fn inner(&self) -> &Stream {
         &self.inner
     }
 
-    /// Takes one frame that has come as a whole; false when there is none.
+    /// Decompresses one buffered frame. Returns false if no complete frame is buffered.
     fn take_frame(&mut self) -> io::Result<bool> {
         let Some(header) = self.received.get(..HEADER_LENGTH) else { return Ok(false) };
         let number =
             |bytes: &[u8]| bytes.iter().rev().fold(0, |all, byte| all << 8 | usize::from(*byte));
         let (length, before) = (number(&header[..3]), number(&header[4..7]));
-        // A client begins each command with 0; answers go on from there.
+        // A client starts each command at sequence id 0, and the response continues from there.
         self.sequence = header[3].wrapping_add(1);
         if self.received.len() < HEADER_LENGTH + length {
             return Ok(false);
@@ -94,15 +94,15 @@ impl Compressed {
         let filled = match self.method {
             Method::Zlib => inflate(&body, &mut self.plain[start..])?,
             Method::Zstd(_) => zstd::bulk::decompress_to_buffer(&body, &mut self.plain[start..])
-                .map_err(|_| damaged("a frame is no zstd"))?,
+                .map_err(|_| damaged("invalid zstd data"))?,
         };
         if filled != before {
-            return Err(damaged("a frame is shorter than it says"));
+            return Err(damaged("compressed packet is shorter than its declared length"));
         }
         Ok(true)
     }
 
-    /// Appends one frame with these bytes.
+    /// Queues one frame that contains `bytes`.
     fn put_frame(&mut self, bytes: &[u8]) -> io::Result<()> {
         let packed = match bytes.len() < COMPRESS_MIN {
             true => None,
@@ -145,17 +145,17 @@ fn inflate(body: &[u8], into: &mut [u8]) -> io::Result<usize> {
     let ended = machine.decompress(body, into, FlushDecompress::Finish);
     match ended {
         Ok(Status::StreamEnd) => Ok(machine.total_out() as usize),
-        Ok(Status::Ok | Status::BufError) | Err(_) => Err(damaged("a frame is no zlib")),
+        Ok(Status::Ok | Status::BufError) | Err(_) => Err(damaged("invalid zlib data")),
     }
 }
 
 fn deflate(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut machine = Compress::new(Compression::fast(), true);
-    // zlib adds at most a few bytes to what does not get smaller.
+    // zlib expands incompressible data by only a few bytes.
     let mut packed = Vec::with_capacity(bytes.len() + bytes.len() / 8 + 64);
     match machine.compress_vec(bytes, &mut packed, FlushCompress::Finish) {
         Ok(Status::StreamEnd) => Ok(packed),
-        Ok(Status::Ok | Status::BufError) | Err(_) => Err(damaged("zlib did not come to its end")),
+        Ok(Status::Ok | Status::BufError) | Err(_) => Err(damaged("zlib compression failed")),
     }
 }
 
@@ -186,7 +186,7 @@ impl AsyncRead for Compressed {
 }
 
 impl AsyncWrite for Compressed {
-    /// Takes bytes only when all frames before are sent.
+    /// Accepts bytes only after all earlier frames have been sent.
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,

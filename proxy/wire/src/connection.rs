@@ -1,5 +1,5 @@
-//! A connection: a stream with a slab of received bytes, a buffer of bytes to send and a sequence
-//! number. It moves packets and decides nothing.
+//! A packet connection: a stream with a receive buffer, a send buffer and a sequence id. It
+//! transfers packets without interpreting them.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -16,35 +16,35 @@ use crate::slab::{self, SLAB_LENGTH};
 use crate::spool::Spool;
 use crate::stream::Stream;
 
-/// Bytes that one read asks for at most while a large packet or a long result comes in.
+/// Maximum size of one read, in bytes, while a large packet or a long result set arrives.
 const READ_MAX: usize = 256 * 1024;
-/// A buffer with more capacity than this is given back once it is empty.
+/// An empty receive buffer is freed if its capacity exceeds this many bytes.
 const KEPT_MAX: usize = 64 * 1024;
 
-/// Why a connection is of no use any more.
+/// An error that makes the connection unusable.
 #[derive(Debug, Error)]
 pub enum ConnectionError {
     /// The peer closed the connection between packets.
     #[error("the peer closed the connection")]
     Closed,
-    /// The peer closed the connection inside a packet.
-    #[error("the peer closed the connection inside a packet")]
+    /// The peer closed the connection in the middle of a packet.
+    #[error("the peer closed the connection in the middle of a packet")]
     ClosedInside,
-    /// The operating system or TLS reports an error.
+    /// An I/O or TLS error.
     #[error("cannot {operation}")]
     Io {
-        /// What was being done.
+        /// The operation that failed.
         operation: &'static str,
-        /// The error.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The peer's bytes are not packets in order and within the limits.
-    #[error("bad packet")]
+    /// A received packet is out of order or too large.
+    #[error("invalid packet")]
     Frame(#[from] FrameError),
 }
 
-/// A stream of packets. See the module's text.
+/// A buffered connection that reads and writes MySQL packets.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
@@ -53,26 +53,26 @@ pub struct Connection {
     unsent: BytesMut,
     sequence: u8,
     max_allowed_packet: usize,
-    /// Bytes that the next read asks for: grows while reads are filled.
+    /// Size of the next read, in bytes. It grows while reads fill the buffer.
     read_length: usize,
-    /// While answers are kept back.
+    /// The stack of active output holds; see [`Connection::hold`].
     holds: Vec<Hold>,
 }
 
-/// What becomes of answers that are longer than may be kept back.
+/// What to do with held output that exceeds the hold's limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overflow {
-    /// They are sent after all.
+    /// Stop holding and send the output.
     Send,
-    /// They are dropped as they come.
+    /// Discard the output as it is produced.
     Drop,
-    /// They go into the hold's spool.
+    /// Spill the output to the hold's spool.
     Spool,
 }
 
 #[derive(Debug)]
 struct Hold {
-    /// What was queued before.
+    /// Offset in the send buffer at which the held output starts.
     from: usize,
     sequence: u8,
     max: usize,
@@ -81,21 +81,21 @@ struct Hold {
     spool: Spool,
 }
 
-/// Answers that were kept back.
+/// Output that was held back instead of being sent.
 #[derive(Debug, Default)]
 pub struct Held {
-    /// The packets.
+    /// The held packets that are in memory.
     pub packets: BytesMut,
-    /// The sequence number of the next one.
+    /// The sequence id that follows the last held packet.
     pub sequence: u8,
-    /// There was more than was kept: it was sent or dropped, as was said, or is in the spool.
+    /// Whether the limit was exceeded, so that output was sent, dropped or spooled.
     pub overflown: bool,
-    /// What came before the packets.
+    /// The spilled output, which precedes `packets`.
     pub spool: Spool,
 }
 
 impl Connection {
-    /// A connection over `stream` that refuses payloads of more than `max_allowed_packet` bytes.
+    /// Creates a connection that rejects payloads larger than `max_allowed_packet` bytes.
     pub fn new(stream: impl Into<Stream>, max_allowed_packet: usize) -> Self {
         Self {
             stream: stream.into(),
@@ -109,7 +109,7 @@ impl Connection {
         }
     }
 
-    /// The stream below.
+    /// Returns the underlying stream.
     pub fn stream(&self) -> &Stream {
         &self.stream
     }
@@ -119,19 +119,19 @@ impl Connection {
         self.max_allowed_packet = max_allowed_packet;
     }
 
-    /// The sequence number of the next packet, sent or received.
+    /// Returns the sequence id of the next packet, sent or received.
     pub fn sequence(&self) -> u8 {
         self.sequence
     }
 
-    /// Sets the sequence number of the next packet: 0 before a command, and after raw bytes were
-    /// relayed the one after the last packet's.
+    /// Sets the sequence id of the next packet. Use 0 before a command, and the last packet's id
+    /// plus 1 after relaying raw bytes.
     pub fn set_sequence(&mut self, sequence: u8) {
         self.sequence = sequence;
     }
 
-    /// The next payload. Large ones are joined; others share the slab's memory, so that keeping one
-    /// for long keeps the slab. Cancel-safe: what was received stays.
+    /// Reads the next payload. Multi-packet payloads are reassembled; others share the receive
+    /// buffer and keep it allocated while they live. Cancel-safe: received bytes stay buffered.
     pub async fn read_packet(&mut self) -> Result<Bytes, ConnectionError> {
         loop {
             let max = self.max_allowed_packet;
@@ -151,8 +151,8 @@ impl Connection {
         }
     }
 
-    /// The next command, with sequence numbers starting anew. Its buffer goes back to the
-    /// thread's slabs when it is dropped; nothing is allocated unless it is large.
+    /// Polls for the next command, restarting the sequence id at 0. The payload's buffer returns to
+    /// the thread's pool on drop; only large commands allocate.
     pub fn poll_command(&mut self, cx: &mut Context<'_>) -> Poll<Result<Payload, ConnectionError>> {
         loop {
             if !self.deframer.is_gathering() {
@@ -170,13 +170,13 @@ impl Connection {
         }
     }
 
-    /// The same as a future. Cancel-safe.
+    /// Reads the next command, like [`Self::poll_command`]. Cancel-safe.
     pub async fn read_command(&mut self) -> Result<Payload, ConnectionError> {
         poll_fn(|cx| self.poll_command(cx)).await
     }
 
-    /// A payload that was received already. The slab is handed out when there is nothing
-    /// else in it, as between commands.
+    /// Takes a buffered payload. If the receive buffer holds nothing else, as is usual between
+    /// commands, the buffer itself is handed over.
     fn take_payload(&mut self) -> Result<Option<Payload>, FrameError> {
         let Some(header) = Header::peek(&self.received) else { return Ok(None) };
         let end = HEADER_LENGTH + header.length;
@@ -203,13 +203,13 @@ impl Connection {
         Ok(Some(Payload { buffer, start: 0 }))
     }
 
-    /// The next payload that was received already, without waiting.
+    /// Returns the next payload if it is already buffered, without waiting.
     pub fn try_read_packet(&mut self) -> Result<Option<Bytes>, ConnectionError> {
         let max = self.max_allowed_packet;
         Ok(self.deframer.next(&mut self.received, &mut self.sequence, max)?)
     }
 
-    /// Reads one payload without reading beyond it, so that what follows can be given to TLS.
+    /// Reads one payload without reading past it, so that a TLS handshake can follow.
     pub(crate) async fn read_packet_exactly(&mut self) -> Result<Bytes, ConnectionError> {
         loop {
             let max = self.max_allowed_packet;
@@ -228,7 +228,7 @@ impl Connection {
         }
     }
 
-    /// Waits until so many bytes are there, and reads none beyond them.
+    /// Reads until `count` bytes are buffered, without reading past them.
     pub(crate) async fn fill(&mut self, count: usize) -> Result<&[u8], ConnectionError> {
         while self.received.len() < count {
             let missing = count - self.received.len();
@@ -241,17 +241,17 @@ impl Connection {
         Ok(&self.received)
     }
 
-    /// Reads what is there into the slab; 0 means that the peer closed. Cancel-safe.
+    /// Reads available bytes into the receive buffer. Returns 0 if the peer closed. Cancel-safe.
     ///
-    /// For relaying: the bytes appear in `buffered` and must be consumed before the next call if
-    /// memory is to stay bounded.
+    /// Used for relaying: the bytes appear in `buffered`, and the caller must consume them before
+    /// the next call to keep memory bounded.
     pub async fn read_some(&mut self) -> Result<usize, ConnectionError> {
         poll_fn(|cx| self.poll_read_some(cx)).await
     }
 
-    /// The same, polled. While nothing comes the connection holds no slab.
+    /// The polling form of [`Self::read_some`]. An idle connection holds no receive buffer.
     pub fn poll_read_some(&mut self, cx: &mut Context<'_>) -> Poll<Result<usize, ConnectionError>> {
-        // Asked first, as most reads come too early: a buffer is made ready only for bytes.
+        // Most reads come too early, so check readiness before acquiring a buffer.
         ready!(self.stream.poll_readable(cx)).map_err(reading)?;
         let small = self.read_length == SLAB_LENGTH;
         if small && self.received.is_empty() && self.received.capacity() > KEPT_MAX {
@@ -279,20 +279,20 @@ impl Connection {
         Poll::Ready(Ok(count))
     }
 
-    /// Bytes received and not consumed yet.
+    /// Returns the bytes received and not consumed yet.
     pub fn buffered(&self) -> &[u8] {
         &self.received
     }
 
-    /// The same, for changing sequence numbers in place.
+    /// Returns the buffered bytes mutably, to rewrite sequence ids in place.
     pub fn buffered_mut(&mut self) -> &mut [u8] {
         &mut self.received
     }
 
-    /// Drops `count` bytes from the front of what was received.
+    /// Discards the first `count` buffered bytes.
     ///
     /// # Panics
-    /// If `count` is more than is there.
+    /// If fewer than `count` bytes are buffered.
     pub fn consume(&mut self, count: usize) {
         self.received.advance(count);
     }
@@ -309,14 +309,14 @@ impl Connection {
         packet::encode_with(&mut self.unsent, &mut self.sequence, write);
     }
 
-    /// Queues bytes that are packets already. The sequence number is the caller's concern.
+    /// Queues already framed packets. The caller is responsible for the sequence id.
     pub fn queue_raw(&mut self, packets: &[u8]) {
         self.ready_unsent();
         self.unsent.extend_from_slice(packets);
     }
 
-    /// Queues whole packets with new sequence numbers, going on from this connection's.
-    /// Returns how many bytes were taken; a partial packet at the end is not.
+    /// Queues complete packets, renumbered from this connection's sequence id. Returns the number
+    /// of bytes consumed, which excludes a trailing partial packet.
     pub fn queue_renumbered(&mut self, packets: &[u8]) -> usize {
         self.ready_unsent();
         let start = self.unsent.len();
@@ -332,31 +332,31 @@ impl Connection {
         }
     }
 
-    /// Bytes queued and not sent yet. A caller that queues much flushes when this is large.
+    /// Returns the number of queued, unsent bytes. Callers should flush when it grows large.
     pub fn unsent(&self) -> usize {
         self.unsent.len()
     }
 
-    /// Whether a flush may have something to do; TLS may keep bytes to itself.
+    /// Whether a flush may be needed. TLS and compression can buffer bytes internally.
     pub fn may_flush(&self) -> bool {
         !self.unsent.is_empty() || self.stream.is_wrapped()
     }
 
-    /// Drops what is queued and not sent yet, such as an answer that turned into an error.
-    /// Only between `flush` calls that ended.
+    /// Discards queued, unsent bytes, such as a response that is replaced by an error. Must not be
+    /// called after an unfinished `flush`.
     pub fn discard_unsent(&mut self) {
         self.unsent.clear();
     }
 
-    /// Keeps back what is queued from now on, up to so many bytes, until [`Connection::take_held`]. What is
-    /// asked for meanwhile may be kept back too, and ends before.
+    /// Holds back up to `max` bytes of subsequently queued output until [`Connection::take_held`].
+    /// Holds can be nested; the innermost one ends first.
     pub fn hold(&mut self, max: usize, overflow: Overflow) {
         let (from, sequence) = (self.unsent.len(), self.sequence);
         let spool = Spool::default();
         self.holds.push(Hold { from, sequence, max, overflow, overflown: false, spool });
     }
 
-    /// The same with no end: what is beyond `max` bytes goes into a spool.
+    /// Like [`Self::hold`], but output beyond `max` bytes spills to `spool`.
     pub fn hold_all(&mut self, max: usize, spool: Spool) {
         self.hold(max, Overflow::Spool);
         if let Some(hold) = self.holds.last_mut() {
@@ -364,7 +364,7 @@ impl Connection {
         }
     }
 
-    /// Takes out what was kept back. Sequence numbers go on as if it had not been.
+    /// Ends the innermost hold and returns its output. The sequence id is rewound to its start.
     pub fn take_held(&mut self) -> Held {
         let Some(hold) = self.holds.pop() else { return Held::default() };
         let sequence = self.sequence;
@@ -376,7 +376,7 @@ impl Connection {
         Held { packets, sequence, overflown: hold.overflown, spool: hold.spool }
     }
 
-    /// Whether nothing is to be sent now. Pending while a spool takes what there is.
+    /// Whether a hold suppresses the flush. Pending while output is being written to the spool.
     fn poll_holding(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let Some(hold) = self.holds.last_mut() else { return Poll::Ready(false) };
         let is_over = self.unsent.len() > hold.from + hold.max;
@@ -396,12 +396,12 @@ impl Connection {
         Poll::Ready(true)
     }
 
-    /// Sends everything that is queued. Cancel-safe: what was not sent stays queued.
+    /// Sends all queued bytes. Cancel-safe: unsent bytes stay queued.
     pub async fn flush(&mut self) -> Result<(), ConnectionError> {
         poll_fn(|cx| self.poll_flush(cx)).await
     }
 
-    /// The same, polled.
+    /// The polling form of [`Self::flush`].
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         if !self.holds.is_empty() && ready!(self.poll_holding(cx)) {
             return Poll::Ready(Ok(()));
@@ -426,9 +426,9 @@ impl Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// Writes packets as they are, as many of their bytes as there is room for at once.
-    /// Nothing may be queued. Pending when there is no room, or when the stream is TLS or compressed, which
-    /// would keep bytes to itself: that is for [`Connection::send_raw`].
+    /// Writes as many bytes of `packets` as the socket accepts immediately. The send buffer must be
+    /// empty. Returns `Pending` if the socket is full, a hold is active, or the stream uses TLS or
+    /// compression, which buffer internally; use [`Connection::send_raw`] then.
     pub fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -441,8 +441,8 @@ impl Connection {
         Pin::new(&mut self.stream).poll_write(cx, packets).map_err(writing)
     }
 
-    /// Sends what is queued and then `packets`, which are packets already, without copying them.
-    /// Not cancel-safe: a cancelled call may have sent a part.
+    /// Sends the queued bytes and then the already framed `packets`, without copying them. Not
+    /// cancel-safe: a cancelled call may have sent only a part.
     pub async fn send_raw(&mut self, packets: &[u8]) -> Result<(), ConnectionError> {
         if !self.holds.is_empty() {
             self.queue_raw(packets);
@@ -457,7 +457,7 @@ impl Connection {
         self.flush().await
     }
 
-    /// Sends what is queued and closes the sending side, TLS included.
+    /// Flushes, then shuts down the write side, including TLS.
     pub async fn shutdown(&mut self) -> Result<(), ConnectionError> {
         self.flush().await?;
         self.stream
@@ -466,29 +466,29 @@ impl Connection {
             .map_err(|source| ConnectionError::Io { operation: "close the connection", source })
     }
 
-    /// Takes the stream out, to wrap it in TLS. Nothing may be buffered.
+    /// Returns the stream, to wrap it in TLS. Both buffers must be empty.
     pub(crate) fn into_stream(self) -> Stream {
         self.stream
     }
 
-    /// The connection over another stream made of its own, with all that is queued.
+    /// Wraps the underlying stream with `wrap`, keeping all queued bytes.
     pub(crate) fn wrapped(self, wrap: impl FnOnce(Stream) -> Stream) -> Self {
         let Self { stream, .. } = self;
         Self { stream: wrap(stream), ..self }
     }
 
-    /// The connection over another stream, going on with the same numbers.
+    /// Creates a connection over `stream` that continues at sequence id `sequence`.
     pub(crate) fn over(stream: Stream, sequence: u8, max_allowed_packet: usize) -> Self {
         Self { sequence, ..Self::new(stream, max_allowed_packet) }
     }
 
-    /// The limit on received payloads, in bytes.
+    /// Returns the limit on received payloads, in bytes.
     pub fn max_allowed_packet(&self) -> usize {
         self.max_allowed_packet
     }
 }
 
-/// One received payload. Its buffer goes back to the thread's slabs when it is dropped.
+/// A received payload. Its buffer returns to the thread's pool on drop.
 #[derive(Debug)]
 pub struct Payload {
     buffer: BytesMut,
@@ -510,7 +510,7 @@ impl DerefMut for Payload {
 }
 
 impl Payload {
-    /// Forgets the first bytes.
+    /// Discards the first `bytes` bytes.
     pub(crate) fn skip(&mut self, bytes: usize) {
         self.start = (self.start + bytes).min(self.buffer.len());
     }

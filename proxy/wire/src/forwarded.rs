@@ -1,5 +1,5 @@
-//! The PROXY protocol, versions 1 and 2: a load balancer says for whom it connects, before the client's own
-//! first bytes. Only balancers in known networks are asked.
+//! The PROXY protocol, versions 1 and 2: a load balancer sends the client's address ahead of the
+//! client's first bytes. The header is accepted only from trusted networks.
 //!
 //! The format is that of HAProxy's `proxy-protocol.txt`.
 
@@ -8,30 +8,30 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 use thiserror::Error;
 
-/// How both versions begin. No client's packet does: that would be number 88 or 10 of a login, not 1.
+/// Prefixes of both versions. A login packet cannot match: its sequence id is 1, not 88 or 10.
 const BEGINNINGS: [&[u8; 4]; 2] = [b"PROX", b"\r\n\r\n"];
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// The shortest and the longest header of version 1, with its line end.
+/// Minimum and maximum size of a version 1 header in bytes, including the CRLF.
 const LINE_BYTES: std::ops::RangeInclusive<usize> = 15..=107;
-/// A header of version 2 without its addresses.
+/// Size of the fixed part of a version 2 header, in bytes.
 const FIXED_BYTES: usize = 16;
-/// Addresses and what else a balancer says, in version 2.
+/// Maximum size of the addresses and extra data in a version 2 header, in bytes.
 const BODY_BYTES_MAX: usize = 4_096;
 
-/// A network whose hosts may speak for others: `10.1.0.0/16`, or one address.
+/// A network trusted to send PROXY headers: a CIDR block such as `10.1.0.0/16`, or one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
     first: IpAddr,
     bits: u32,
 }
 
-/// A text that is no network.
+/// The text is neither a CIDR block nor an IP address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("it is no network like 10.1.0.0/16, and no address")]
+#[error("expected an IP address or a CIDR network such as 10.1.0.0/16")]
 pub struct NoNetwork;
 
 impl Network {
-    /// Whether an address belongs to it.
+    /// Whether the network contains `address`.
     pub fn has(&self, address: IpAddr) -> bool {
         let same = |one: u128, other: u128, length: u32| {
             self.bits == 0 || (one ^ other) >> (length - self.bits) == 0
@@ -63,18 +63,18 @@ impl FromStr for Network {
     }
 }
 
-/// What stands before a client's own bytes.
+/// The result of reading a PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Forwarded {
-    /// Nothing, or the balancer speaks for itself, as when it looks whether somebody listens.
+    /// There is no header, or the load balancer connected on its own behalf (a health check).
     Itself,
-    /// It speaks for this client.
+    /// The connection is forwarded for this client address.
     For(SocketAddr),
-    /// Something that is no header.
+    /// The header is invalid.
     Malformed,
 }
 
-/// Reads the header, if there is one, and not a byte of what follows.
+/// Reads the header, if present, without consuming any bytes after it.
 pub(crate) async fn read(connection: &mut Connection) -> Result<Forwarded, ConnectionError> {
     let first = connection.fill(4).await?;
     match BEGINNINGS.iter().position(|beginning| first.starts_with(*beginning)) {
@@ -104,7 +104,7 @@ pub(crate) async fn read(connection: &mut Connection) -> Result<Forwarded, Conne
     }
 }
 
-/// Version 1: `PROXY TCP4 192.0.2.1 192.0.2.2 51000 3306`, with its line end.
+/// Parses a version 1 header: `PROXY TCP4 192.0.2.1 192.0.2.2 51000 3306` and CRLF.
 fn of_line(line: &[u8]) -> Forwarded {
     let words: Vec<&str> =
         std::str::from_utf8(line).unwrap_or_default().trim_end_matches("\r\n").split(' ').collect();
@@ -118,11 +118,11 @@ fn of_line(line: &[u8]) -> Forwarded {
     }
 }
 
-/// Version 2, from its signature to the end of its body.
+/// Parses a complete version 2 header, starting at its signature.
 fn of_header(header: &[u8]) -> Forwarded {
     let body = &header[FIXED_BYTES..];
     match (header[12], header[13] >> 4) {
-        // LOCAL, or a kind of address that has none for us.
+        // The LOCAL command, or an address family without an IP address.
         (0x20, _) | (0x21, 0 | 3) => Forwarded::Itself,
         (0x21, 1) => match body {
             [a, b, c, d, _, _, _, _, high, low, ..] => {

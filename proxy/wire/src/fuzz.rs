@@ -1,5 +1,5 @@
-//! Entry points for fuzzing: each takes any bytes, must not panic, and checks that what was decoded is
-//! decoded again from its own encoding. `corpus/<entry>/` holds inputs that a test runs each time.
+//! Fuzz targets. Each accepts arbitrary bytes, must not panic, and checks that decoded values
+//! round-trip through their encoding. A test runs the inputs in `corpus/<entry>/`.
 
 use crate::{
     attributes,
@@ -20,10 +20,10 @@ use crate::{
 };
 use bytes::{Bytes, BytesMut};
 
-/// An entry point.
+/// A fuzz target.
 pub type Entry = fn(&[u8]);
 
-/// All entry points by the names of their corpus folders.
+/// All fuzz targets, each with the name of its corpus directory.
 pub const ENTRIES: [(&str, Entry); 9] = [
     ("greeting", greeting),
     ("handshake_response", handshake_response),
@@ -42,7 +42,7 @@ const CAPABILITIES: [Capabilities; 3] = [
     Capabilities::PROTOCOL_41,
 ];
 
-/// A server's greeting, as a client decodes it.
+/// Decodes an initial handshake packet or an auth switch request, as a client does.
 pub fn greeting(bytes: &[u8]) {
     if let Ok(greeting) = Greeting::decode(bytes) {
         let mut out = BytesMut::new();
@@ -57,7 +57,7 @@ pub fn greeting(bytes: &[u8]) {
     }
 }
 
-/// A client's answer to the greeting, as a server decodes it.
+/// Decodes a handshake response, as a server does.
 pub fn handshake_response(bytes: &[u8]) {
     let offered = Capabilities::SERVER.union(Capabilities::SSL);
     if let Ok(response) = HandshakeResponse::decode(bytes, offered) {
@@ -67,7 +67,7 @@ pub fn handshake_response(bytes: &[u8]) {
     }
 }
 
-/// A COM_CHANGE_USER without its command byte.
+/// Decodes a COM_CHANGE_USER payload without its command byte.
 pub fn change_user(bytes: &[u8]) {
     for capabilities in CAPABILITIES {
         if let Ok(change) = ChangeUser::decode(bytes, capabilities) {
@@ -78,9 +78,9 @@ pub fn change_user(bytes: &[u8]) {
     }
 }
 
-/// A sequence of packets to a server's login. Nobody gets in by chance.
+/// Feeds packets to the server side of the handshake, which must never accept the login.
 pub fn server_login(bytes: &[u8]) {
-    // A verifier of no password at all: making a real one takes too long here.
+    // A dummy verifier that matches no password; computing a real one is too slow here.
     let text = [b"$A$005$".as_slice(), &[b'x'; 63]].concat();
     let Ok(sha2) = Sha2Verifier::parse(&text) else { return };
     let decoy = Verifiers::Password { native: [7; 20], sha2 };
@@ -112,7 +112,7 @@ pub fn server_login(bytes: &[u8]) {
     }
 }
 
-/// A sequence of packets to a client's login.
+/// Feeds packets to the client side of the handshake.
 pub fn client_login(bytes: &[u8]) {
     let mut login = ClientHandshake::new(Credentials {
         user: "u".to_owned(),
@@ -134,7 +134,7 @@ pub fn client_login(bytes: &[u8]) {
     }
 }
 
-/// A command, and the execution of a statement with known and with unknown types.
+/// Decodes a command, and a COM_STMT_EXECUTE with and without known parameter types.
 pub fn command(bytes: &[u8]) {
     if let Ok(command) = Command::decode(bytes) {
         let mut out = BytesMut::new();
@@ -157,7 +157,7 @@ pub fn command(bytes: &[u8]) {
     }
 }
 
-/// Packets that a server answers with.
+/// Decodes the packet types of a server response.
 pub fn response(bytes: &[u8]) {
     for capabilities in CAPABILITIES {
         if let Ok(ok) = OkPacket::decode(bytes, capabilities) {
@@ -182,7 +182,7 @@ pub fn response(bytes: &[u8]) {
     }
 }
 
-/// Rows of both protocols. The first byte says how many columns of which types.
+/// Decodes a text and a binary row. The first byte selects the column count and types.
 pub fn rows(bytes: &[u8]) {
     let Some((&shape, payload)) = bytes.split_first() else { return };
     assert!(TextRow::new(payload).count() <= payload.len());
@@ -198,7 +198,7 @@ pub fn rows(bytes: &[u8]) {
     }
 }
 
-/// A response's bytes, whole and byte by byte. The first byte chooses request and capabilities.
+/// Tracks a response at once and byte by byte. The first byte selects request and capabilities.
 pub fn relay(bytes: &[u8]) {
     let Some((&shape, bytes)) = bytes.split_first() else { return };
     let request = match shape % 6 {
@@ -249,7 +249,7 @@ fn packets(bytes: &[u8]) -> Vec<Bytes> {
     found
 }
 
-/// Decrypts any bytes with a real key.
+/// Decrypts arbitrary bytes with a real key.
 pub fn rsa(bytes: &[u8], key: &RsaKey) {
     let _ = key.decrypt(bytes, &Scramble([b'a'; 20]));
 }

@@ -1,5 +1,5 @@
-//! Logging in: the packets of the handshake and the state machines of both sides. No I/O; the drivers
-//! are `server` and `client`.
+//! The connection phase: handshake packets and the state machines of both sides. No I/O;
+//! [`crate::server`] and [`crate::client`] drive them.
 
 pub mod change_user;
 pub mod client_side;
@@ -15,5 +15,5 @@ pub use greeting::Greeting;
 pub use response::{Attributes, HandshakeResponse, SslRequest};
 pub use server_side::{FullCheck, Login, ServerHandshake, ServerStep};
 
-/// Largest payload that either side takes before the login is complete, in bytes.
+/// Maximum payload size that either side accepts during the connection phase, in bytes.
 pub const PAYLOAD_MAX: usize = 128 * 1024;

@@ -1,8 +1,8 @@
-//! Writing length-encoded integers and strings; `cursor` reads them.
+//! Writes length-encoded integers and strings. [`crate::cursor::Reader`] reads them.
 
 use bytes::{BufMut, BytesMut};
 
-/// Appends `value` in its shortest form.
+/// Appends `value` as a length-encoded integer, in its shortest form.
 pub fn put_integer(out: &mut BytesMut, value: u64) {
     match value {
         0..=0xfa => out.put_u8(value as u8),
@@ -21,13 +21,13 @@ pub fn put_integer(out: &mut BytesMut, value: u64) {
     }
 }
 
-/// Appends the length of `text` and `text`.
+/// Appends `text` as a length-encoded string.
 pub fn put_bytes(out: &mut BytesMut, text: &[u8]) {
     put_integer(out, text.len() as u64);
     out.extend_from_slice(text);
 }
 
-/// The number of bytes that `put_integer` writes for `value`.
+/// Returns the number of bytes that `put_integer` writes for `value`.
 pub fn integer_length(value: u64) -> usize {
     match value {
         0..=0xfa => 1,

@@ -1,8 +1,8 @@
-//! The MySQL protocol, both sides: synchronous codecs, thin async I/O.
+//! The MySQL client/server protocol, both sides: synchronous codecs and a thin async I/O layer.
 //!
-//! Everything that reads or writes bytes is a pure function or a sans-io state machine; only
-//! `socket`, `outbox`, `stream`, `connection`, `server` and `client` touch sockets, and they decide nothing.
-//! Modules are listed in reading order. Nothing here knows SQL, shards or sessions.
+//! All encoding and decoding is done by pure functions or sans-I/O state machines. Only `socket`,
+//! `outbox`, `stream`, `connection`, `server` and `client` use sockets, and they make no decisions.
+//! The crate is independent of SQL, shards and sessions. Modules are listed in reading order.
 
 pub mod attributes;
 pub mod bulk;

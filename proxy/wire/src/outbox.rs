@@ -1,6 +1,6 @@
-//! A thread's small writes, sent together when the tasks that were ready have had their turn. A write runs through the
-//! kernel's network code and often gives the processor to the peer that it wakes; between two sessions that takes all of their
-//! code out of the caches. No timer is involved: nothing waits for work that is not there yet.
+//! Per-thread batching of small writes, which are sent together once all ready tasks have run. A
+//! write runs the kernel's network stack and often yields the CPU to the peer that it wakes, which
+//! evicts session code from the CPU caches. There is no timer: a batch never waits for future work.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -12,18 +12,18 @@ use tokio::task::JoinSet;
 
 use crate::socket::Outlet;
 
-/// After so many batches of one in a row the thread has little to do, and waiting gains nothing.
+/// After this many consecutive single-write batches, the load is too low for batching to help.
 const LONELY_BATCHES: u32 = 8;
-/// Writes that then go at once, before it is looked at again.
+/// Number of writes that then bypass the outbox before batching is tried again.
 const DIRECT_WRITES: u32 = 32;
-/// How long the last bytes of a dropped socket wait for a peer that does not read.
+/// How long a dropped socket's pending bytes wait for a peer that is not reading.
 const LINGER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 struct Outbox {
-    /// Each socket once at most.
+    /// The sockets with pending bytes, each listed at most once.
     posted: Vec<Arc<Outlet>>,
-    /// The task of [`run`]; None on threads without one, which write at once.
+    /// Wakes the [`run`] task. `None` on threads without that task, which write immediately.
     sender: Option<Waker>,
     direct_left: u32,
 }
@@ -32,7 +32,7 @@ thread_local! {
     static OUTBOX: RefCell<Outbox> = RefCell::default();
 }
 
-/// Takes a socket whose bytes are to be sent soon. False when they are to be written at once.
+/// Schedules a socket for the next batch. Returns false if the caller must write immediately.
 pub(crate) fn post(outlet: &Arc<Outlet>) -> bool {
     OUTBOX.with_borrow_mut(|outbox| {
         let Some(sender) = &outbox.sender else { return false };
@@ -49,7 +49,7 @@ pub(crate) fn post(outlet: &Arc<Outlet>) -> bool {
     })
 }
 
-/// Gives the thread an outbox. To be spawned once on a runtime of one thread, and left there as long as the thread lives.
+/// Runs the thread's outbox. Spawn it once on a single-threaded runtime, for the thread's lifetime.
 pub async fn run() {
     let (mut batch, mut slow, mut lonely) = (Vec::new(), JoinSet::new(), 0);
     poll_fn(|cx| {
@@ -70,7 +70,7 @@ pub async fn run() {
     .await
 }
 
-/// For a peer that has not read what it was sent before.
+/// Finishes sending to a peer that has not read its earlier data yet.
 async fn deliver_slowly(outlet: Arc<Outlet>) {
     while !outlet.deliver() {
         match tokio::time::timeout(LINGER, outlet.room()).await {

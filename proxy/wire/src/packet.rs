@@ -1,74 +1,72 @@
-//! Framing: a packet is a 3-byte length, a sequence number and a payload; payloads of 16 MiB - 1
-//! bytes and more continue in the next packet. Pure functions over buffers.
+//! Packet framing, as pure functions over buffers. A packet is a 3-byte length, a sequence id and a
+//! payload. A payload of 16 MiB - 1 bytes or more continues in the next packet.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use thiserror::Error;
 
-/// Bytes of a packet's header.
+/// Size of a packet header in bytes.
 pub const HEADER_LENGTH: usize = 4;
-/// The largest payload of one packet; a packet of this size is continued by the next.
+/// Maximum payload of one packet, in bytes. A packet of this size continues in the next one.
 pub const PAYLOAD_MAX: usize = 0xff_ffff;
 
 /// A packet's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Bytes of payload, at most `PAYLOAD_MAX`.
+    /// Payload length in bytes, at most `PAYLOAD_MAX`.
     pub length: usize,
-    /// Sequence number.
+    /// The sequence id.
     pub sequence: u8,
 }
 
 impl Header {
-    /// Reads a header from the front of `bytes`; `None` if it is not there whole.
+    /// Reads a header from the front of `bytes`; `None` if it is incomplete.
     pub fn peek(bytes: &[u8]) -> Option<Self> {
         let [a, b, c, sequence] = *bytes.first_chunk::<HEADER_LENGTH>()?;
         Some(Self { length: u32::from_le_bytes([a, b, c, 0]) as usize, sequence })
     }
 
-    /// The header as sent.
+    /// Encodes the header in wire format.
     pub fn encode(self) -> [u8; HEADER_LENGTH] {
         let [a, b, c, _] = (self.length as u32).to_le_bytes();
         [a, b, c, self.sequence]
     }
 }
 
-/// Why the bytes of a peer are not packets that can be taken.
+/// A framing error in received packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum FrameError {
-    /// The sequence number is not the next one.
-    #[error("packet number {found} where {expected} was due")]
+    /// The sequence id is not the expected one.
+    #[error("packet out of order: got sequence id {found}, expected {expected}")]
     OutOfOrder {
-        /// The number that was due.
+        /// The expected sequence id.
         expected: u8,
-        /// The number in the packet.
+        /// The sequence id received.
         found: u8,
     },
-    /// The payload, over all its packets, is larger than the limit.
-    #[error("packet of more than {limit} bytes")]
+    /// The payload, summed over all its packets, exceeds the limit.
+    #[error("packet is larger than {limit} bytes")]
     TooLarge {
         /// The limit in bytes.
         limit: usize,
     },
 }
 
-/// Takes whole payloads off the front of a slab of received bytes.
+/// Extracts complete payloads from the front of a receive buffer.
 ///
-/// Continued payloads are gathered in a buffer of their own; everything else is handed out as a
-/// slice of the slab without copying.
+/// Multi-packet payloads are reassembled in a separate buffer; all others are zero-copy slices.
 #[derive(Debug, Default)]
 pub struct Deframer {
     gathered: Option<BytesMut>,
 }
 
 impl Deframer {
-    /// A deframer between payloads.
+    /// Creates a deframer with no partial payload.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next payload off `slab`, or `None` when more bytes are needed. `sequence` is the
-    /// number due and is moved on. The limit is checked on the header, before any memory for the
-    /// payload is taken.
+    /// Takes the next payload from `slab`; `None` if more bytes are needed. `sequence` is the
+    /// expected id and is advanced. The limit is checked on the header, before allocating.
     pub fn next(
         &mut self,
         slab: &mut BytesMut,
@@ -103,12 +101,12 @@ impl Deframer {
         }
     }
 
-    /// Whether a part of a continued payload was taken already.
+    /// Whether a multi-packet payload is partly reassembled.
     pub fn is_gathering(&self) -> bool {
         self.gathered.is_some()
     }
 
-    /// The bytes that `slab` lacks until its first packet is whole (at least 1), for sizing reads.
+    /// Returns how many more bytes the first packet in `slab` needs (at least 1), for sizing reads.
     pub fn missing(slab: &[u8]) -> usize {
         let needed = Header::peek(slab).map_or(HEADER_LENGTH, |h| HEADER_LENGTH + h.length);
         needed.saturating_sub(slab.len()).max(1)
@@ -126,14 +124,14 @@ pub fn encode(payload: &[u8], sequence: &mut u8, out: &mut BytesMut) {
         out.put_slice(head);
         *sequence = sequence.wrapping_add(1);
         rest = tail;
-        // A payload of an exact multiple ends with an empty packet.
+        // A payload that is an exact multiple of the maximum ends with an empty packet.
         if length < PAYLOAD_MAX {
             return;
         }
     }
 }
 
-/// Appends one payload that `write` produces in place, with its header before it.
+/// Appends a packet header, followed by the payload that `write` produces in place.
 pub fn encode_with(out: &mut BytesMut, sequence: &mut u8, write: impl FnOnce(&mut BytesMut)) {
     let start = out.len();
     out.put_slice(&[0; HEADER_LENGTH]);
@@ -150,8 +148,8 @@ pub fn encode_with(out: &mut BytesMut, sequence: &mut u8, write: impl FnOnce(&mu
     encode(&payload, sequence, out);
 }
 
-/// Numbers the whole packets in `packets` anew, starting with `sequence`, which is moved on.
-/// Returns how many bytes belong to whole packets; the rest is untouched.
+/// Rewrites the sequence ids of the complete packets in `packets`, advancing `sequence`. Returns
+/// their total size in bytes; a trailing partial packet is left untouched.
 pub fn renumber(packets: &mut [u8], sequence: &mut u8) -> usize {
     let mut position = 0;
     while let Some(header) = packets.get(position..).and_then(Header::peek) {

@@ -1,9 +1,9 @@
-//! Following a server's response without decoding it: how many of the received bytes can be
-//! forwarded as they are, and where the response ends.
+//! Tracks a server response without fully decoding it, to find how many received bytes can be
+//! forwarded unchanged and where the response ends.
 //!
-//! Sans-io: the tracker is shown the bytes that are in the slab, takes a prefix, and is shown the rest
-//! again together with what came later. It reads 4-byte headers and one lead byte a packet; only
-//! packets that end something are looked into. It allocates nothing.
+//! The tracker does no I/O and does not allocate. It consumes a prefix of the receive buffer, and
+//! the caller passes the rest again once more bytes arrive. It reads only each packet's 4-byte
+//! header and first byte, except in terminating packets.
 
 use crate::{
     capability::Capabilities,
@@ -16,7 +16,7 @@ use crate::{
 };
 use thiserror::Error;
 
-/// What was asked, as far as it decides the shape of the answer.
+/// The class of a command, which determines the structure of its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     /// COM_QUERY, COM_STMT_EXECUTE, COM_PROCESS_INFO: OK, ERR or result sets.
@@ -29,7 +29,7 @@ pub enum Request {
     Fetch,
     /// COM_STATISTICS: one packet of text.
     Statistics,
-    /// Everything that is answered by one OK, EOF or ERR: COM_PING, COM_INIT_DB, COM_STMT_RESET,
+    /// Commands whose response is one OK, EOF or ERR packet: COM_PING, COM_INIT_DB, COM_STMT_RESET,
     /// COM_SET_OPTION, COM_RESET_CONNECTION, COM_DEBUG.
     Simple,
 }
@@ -37,75 +37,75 @@ pub enum Request {
 /// Whether the packet that ends the response is forwarded or left to the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndPacket {
-    /// It is forwarded with the rest.
+    /// Forward the final packet with the rest of the response.
     Forward,
-    /// It stays in the slab, whole, for the caller to take, change and send. It has at most
-    /// `HELD_MAX` bytes of payload. Without effect on `Request::Prepare`, whose last packet says nothing.
+    /// Leave the complete final packet, of at most `HELD_MAX` payload bytes, in the buffer for the
+    /// caller to modify and send. Ignored for `Request::Prepare`, whose last packet is not needed.
     Hold,
 }
 
-/// Largest payload of an end packet that can be held. Larger ones (OK packets with a lot of session
-/// state) are an error rather than a reason to take memory.
+/// Maximum payload of a held final packet, in bytes. A larger one (an OK packet with a lot of
+/// session state) is an error, which keeps memory bounded.
 pub const HELD_MAX: usize = 1 << 20;
 
-/// How a response ended.
+/// A summary of a completed response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct End {
     /// How the last result ended.
     pub kind: EndKind,
-    /// Status flags of the last OK or EOF packet; none if the response had no such packet.
+    /// Status flags of the last OK or EOF packet; empty if the response had neither.
     pub status: Status,
     /// Affected rows of the last OK packet.
     pub affected_rows: u64,
     /// Last insert id of the last OK packet.
     pub last_insert_id: u64,
-    /// Warnings of the last OK or EOF packet.
+    /// Warning count of the last OK or EOF packet.
     pub warnings: u16,
     /// Error number and SQLSTATE, for `EndKind::Err`.
     pub error: Option<(u16, [u8; 5])>,
-    /// Packets of rows over all results, continuations not counted.
+    /// Number of rows in all result sets. A multi-packet row counts once.
     pub rows: u64,
-    /// The prepared statement, for a prepare that went well.
+    /// The COM_STMT_PREPARE_OK packet, after a successful prepare.
     pub prepared: Option<PrepareOk>,
-    /// Sequence number of the last packet.
+    /// Sequence id of the last packet.
     pub sequence: u8,
 }
 
 /// The packet that ended a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EndKind {
-    /// OK without rows; also a prepare that went well, and the text of COM_STATISTICS.
+    /// An OK packet without rows, a successful prepare, or the text of COM_STATISTICS.
     #[default]
     Ok,
-    /// The end of rows.
+    /// The EOF or OK packet that terminates a result set.
     RowsEnd,
-    /// ERR, at any place.
+    /// An ERR packet, at any point in the response.
     Err,
 }
 
-/// What a call of `feed` found.
+/// The result of one call to `feed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Bytes from the front that can be forwarded; the rest must be shown again, with more after it.
+    /// Number of leading bytes that can be forwarded. Pass the rest again once more bytes arrive.
     pub forward: usize,
-    /// The response is complete: what follows `forward` is the held end packet, or of another
-    /// response.
+    /// Whether the response is complete. Bytes after `forward` are then the held final packet or
+    /// belong to another response.
     pub complete: bool,
 }
 
-/// Why a response cannot be followed. The connection to the server is of no use then.
+/// Why a response cannot be tracked. The server connection is unusable afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RelayError {
-    /// A packet that has to be understood could not be.
-    #[error("cannot follow the server's response")]
+    /// A packet that must be decoded is malformed.
+    #[error("malformed response from the server")]
     Malformed(#[source] DecodeError),
-    /// The server asks for a file of the client, which was never allowed.
-    #[error("the server asks for a local file")]
+    /// The server sent a LOCAL INFILE request, although that capability was not negotiated.
+    #[error("unexpected LOCAL INFILE request from the server")]
     LocalInfile,
-    /// The end packet is too large to be held.
-    #[error("the packet that ends the response has {length} bytes")]
+    /// The final packet is too large to be held.
+    #[error("the final packet of the response is too large ({length} bytes)")]
     EndTooLarge {
-        /// Its size.
+        /// The payload size in bytes.
         length: usize,
     },
 }
@@ -122,11 +122,11 @@ enum Due {
     Head,
     /// The first packet of a prepare response.
     PrepareHead,
-    /// That many column definitions of a result, then an EOF unless deprecated, then rows.
+    /// The remaining column definitions of a result set, then EOF unless deprecated, then rows.
     Columns(usize),
-    /// That many parameter definitions of a prepare response, then an EOF unless deprecated.
+    /// The remaining parameter definitions of a prepare response, then EOF unless deprecated.
     PrepareParameters(usize),
-    /// That many column definitions of a prepare response, then an EOF unless deprecated.
+    /// The remaining column definitions of a prepare response, then EOF unless deprecated.
     PrepareColumns(usize),
     /// The EOF after column definitions of a result.
     ColumnsEnd,
@@ -134,19 +134,19 @@ enum Due {
     PrepareParametersEnd,
     /// The EOF after column definitions of a prepare response.
     PrepareColumnsEnd,
-    /// A row, or the end of rows.
+    /// A row, or the packet that terminates the rows.
     Row,
-    /// A packet of text.
+    /// The text packet of COM_STATISTICS.
     Text,
     /// Nothing: the response is complete.
     Nothing,
 }
 
-/// Follows one response. See the module's text.
+/// A state machine that tracks the packets of one response to find its end.
 #[derive(Clone, Debug)]
 pub struct ResponseTracker {
     due: Due,
-    /// Bytes of the current packet that are still to come and are forwarded unseen.
+    /// Remaining bytes of the current packet, which are forwarded without inspection.
     passing: usize,
     /// The next packet continues the current payload.
     continues: bool,
@@ -157,7 +157,7 @@ pub struct ResponseTracker {
 }
 
 impl ResponseTracker {
-    /// A tracker of the response to `request` on a connection with `capabilities`.
+    /// Creates a tracker for the response to `request` on a connection with `capabilities`.
     // The quick release profile does not inline a function with a frame this large by itself.
     #[inline(always)]
     pub fn new(request: Request, capabilities: Capabilities, end_packet: EndPacket) -> Self {
@@ -178,12 +178,12 @@ impl ResponseTracker {
         }
     }
 
-    /// How the response ended. Meaningful once `feed` said complete.
+    /// Returns the response summary. Valid once `feed` has reported completion.
     pub fn end(&self) -> &End {
         &self.end
     }
 
-    /// From now on the last packet is held. False when it is on its way already.
+    /// Switches to holding the final packet. Returns false if it is already being forwarded.
     pub fn hold_end(&mut self) -> bool {
         if self.due != Due::Nothing {
             self.end_packet = EndPacket::Hold;
@@ -191,17 +191,17 @@ impl ResponseTracker {
         self.end_packet == EndPacket::Hold
     }
 
-    /// Whether the response is complete, a held end packet aside.
+    /// Whether the response is complete, apart from a held final packet.
     pub fn is_complete(&self) -> bool {
         self.due == Due::Nothing && self.passing == 0 && !self.continues
     }
 
-    /// Whether what was forwarded so far ends with a whole packet.
+    /// Whether the bytes forwarded so far end on a payload boundary.
     pub fn is_between_packets(&self) -> bool {
         self.passing == 0 && !self.continues
     }
 
-    /// Looks at the bytes that were received and not forwarded yet.
+    /// Scans the bytes that have been received but not forwarded yet.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<Progress, RelayError> {
         let mut position = 0;
         loop {
@@ -224,7 +224,7 @@ impl ResponseTracker {
             }
             let body = &rest[HEADER_LENGTH..];
             if self.due == Due::Row && header.length > 0 {
-                // The hot case: a row is recognised by its first byte and skipped.
+                // Hot path: recognize a row by its first byte and skip it.
                 let Some(&lead) = body.first() else { break };
                 if lead < EOF || (lead == EOF && !self.is_end(header)) {
                     self.end.rows += 1;
@@ -266,9 +266,9 @@ impl ResponseTracker {
         header.length < if self.deprecate_eof { PAYLOAD_MAX } else { 9 }
     }
 
-    /// Bytes of the payload that `step` needs to see.
+    /// Returns the number of payload bytes that `step` needs.
     fn wanted(&self, header: Header) -> usize {
-        // Enough for every field of OK, EOF, ERR and prepare packets that is looked at.
+        // Enough for every inspected field of OK, EOF, ERR and prepare packets.
         const FIELDS: usize = 1 + 9 + 9 + 2 + 2;
         let hold = self.end_packet == EndPacket::Hold
             && matches!(self.due, Due::Head | Due::ColumnsEnd | Due::Row | Due::Text);
@@ -396,7 +396,7 @@ impl ResponseTracker {
 
     fn ok(&mut self, payload: &[u8]) -> Result<(), RelayError> {
         let mut reader = Reader::new(payload);
-        reader.u8("OK lead")?;
+        reader.u8("OK packet header")?;
         self.end.affected_rows = reader.lenenc("affected rows")?;
         self.end.last_insert_id = reader.lenenc("last insert id")?;
         self.end.status = Status::from_bits_retain(reader.u16("status")?);
@@ -406,8 +406,8 @@ impl ResponseTracker {
 
     fn eof(&mut self, payload: &[u8]) -> Result<(), RelayError> {
         let mut reader = Reader::new(payload);
-        if reader.u8("EOF lead")? != EOF {
-            return Err(DecodeError::Invalid { field: "EOF lead" }.into());
+        if reader.u8("EOF packet header")? != EOF {
+            return Err(DecodeError::Invalid { field: "EOF packet header" }.into());
         }
         self.end.warnings = reader.u16("warnings")?;
         self.end.status = Status::from_bits_retain(reader.u16("status")?);
@@ -416,7 +416,7 @@ impl ResponseTracker {
 
     fn error(&mut self, payload: &[u8]) -> Result<Due, RelayError> {
         let mut reader = Reader::new(payload);
-        reader.u8("ERR lead")?;
+        reader.u8("ERR packet header")?;
         let code = reader.u16("error number")?;
         let mut state = *b"HY000";
         if reader.peek() == Some(b'#') && reader.remaining() >= 6 {

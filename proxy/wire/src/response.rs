@@ -1,4 +1,4 @@
-//! OK, ERR and EOF packets, both directions, with and without the capabilities that change them.
+//! Encodes and decodes OK, ERR and EOF packets, in the formats that the capabilities select.
 
 use crate::{
     capability::Capabilities,
@@ -18,10 +18,10 @@ pub const ERR: u8 = 0xff;
 /// First byte of a LOCAL INFILE request.
 pub const LOCAL_INFILE: u8 = 0xfb;
 
-/// Longest message that is sent in an ERR packet, in bytes (MySQL's own limit).
+/// Maximum length of the message in a sent ERR packet, in bytes (MySQL's own limit).
 pub const MESSAGE_MAX: usize = 512;
 
-/// A statement ended well.
+/// An OK packet, which reports that a command succeeded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OkPacket {
     /// Rows changed (or found, with FOUND_ROWS).
@@ -32,24 +32,24 @@ pub struct OkPacket {
     pub status: Status,
     /// Number of warnings.
     pub warnings: u16,
-    /// Text such as `Rows matched: 1  Changed: 1  Warnings: 0`.
+    /// Human-readable status, such as `Rows matched: 1  Changed: 1  Warnings: 0`.
     pub info: Bytes,
     /// Changes of session state; sent only with SESSION_TRACK.
     pub session: Vec<SessionChange>,
 }
 
 impl OkPacket {
-    /// An OK packet with nothing but a status.
+    /// Creates an OK packet with only status flags.
     pub fn with_status(status: Status) -> Self {
         Self { status, ..Self::default() }
     }
 
-    /// Appends the payload, led by `0x00`.
+    /// Appends the payload, with header `0x00`.
     pub fn encode(&self, capabilities: Capabilities, out: &mut BytesMut) {
         self.encode_led_by(OK, capabilities, out);
     }
 
-    /// Appends the payload of the packet that ends a result set under DEPRECATE_EOF, led by `0xfe`.
+    /// Appends the payload with header `0xfe`, which ends a result set under DEPRECATE_EOF.
     pub fn encode_as_eof(&self, capabilities: Capabilities, out: &mut BytesMut) {
         self.encode_led_by(EOF, capabilities, out);
     }
@@ -65,8 +65,8 @@ impl OkPacket {
         lenenc::put_integer(out, self.last_insert_id);
         out.put_u16_le(status.bits());
         out.put_u16_le(self.warnings);
-        // Servers write the info with its length in both forms, and clients read it so, although
-        // the documentation calls it a string to the end without SESSION_TRACK.
+        // Servers and clients always treat `info` as a length-encoded string, although the
+        // documentation specifies `string<EOF>` without SESSION_TRACK.
         if track || !self.info.is_empty() {
             lenenc::put_bytes(out, &self.info);
         }
@@ -75,11 +75,11 @@ impl OkPacket {
         }
     }
 
-    /// Decodes a payload led by `0x00` or `0xfe`.
+    /// Decodes a payload with header `0x00` or `0xfe`.
     pub fn decode(payload: &[u8], capabilities: Capabilities) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        if !matches!(reader.u8("OK lead")?, OK | EOF) {
-            return Err(DecodeError::Invalid { field: "OK lead" });
+        if !matches!(reader.u8("OK packet header")?, OK | EOF) {
+            return Err(DecodeError::Invalid { field: "OK packet header" });
         }
         let affected_rows = reader.lenenc("affected rows")?;
         let last_insert_id = reader.lenenc("last insert id")?;
@@ -100,7 +100,7 @@ impl OkPacket {
     }
 }
 
-/// The info text with its length, or the whole rest for servers that follow the documentation.
+/// Reads `info` as a length-encoded string or, failing that, as the documented `string<EOF>`.
 fn info_without_session_track(reader: Reader<'_>) -> &[u8] {
     let mut counted = reader;
     match counted.lenenc_bytes("info") {
@@ -112,7 +112,7 @@ fn info_without_session_track(reader: Reader<'_>) -> &[u8] {
     }
 }
 
-/// The end of metadata or of rows, without DEPRECATE_EOF.
+/// An EOF packet, which ends column definitions or rows without DEPRECATE_EOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EofPacket {
     /// Number of warnings.
@@ -129,18 +129,18 @@ impl EofPacket {
         out.put_u16_le(self.status.bits());
     }
 
-    /// Decodes a payload led by `0xfe` and shorter than 9 bytes.
+    /// Decodes a payload that has header `0xfe` and is shorter than 9 bytes.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        if reader.u8("EOF lead")? != EOF || payload.len() >= 9 {
-            return Err(DecodeError::Invalid { field: "EOF lead" });
+        if reader.u8("EOF packet header")? != EOF || payload.len() >= 9 {
+            return Err(DecodeError::Invalid { field: "EOF packet header" });
         }
         let warnings = reader.u16("warnings")?;
         Ok(Self { warnings, status: Status::from_bits_retain(reader.u16("status")?) })
     }
 }
 
-/// Appends the payload that ends the rows of a result set, in the form the client asked for.
+/// Appends the payload that ends a result set: OK under DEPRECATE_EOF, otherwise EOF.
 pub fn encode_rows_end(ok: &OkPacket, capabilities: Capabilities, out: &mut BytesMut) {
     if capabilities.deprecate_eof() {
         ok.encode_as_eof(capabilities, out);
@@ -162,31 +162,31 @@ pub fn decode_rows_end(
     Ok(OkPacket { status: eof.status, warnings: eof.warnings, ..OkPacket::default() })
 }
 
-/// Whether `payload`, met where a row could be, ends the rows: a row led by `0xfe` has a first value
-/// of 16 MiB or more, so its packet is full.
+/// Whether `payload`, read in place of a row, ends the result set. A row that starts with `0xfe`
+/// has a first value of 16 MiB or more, so it always fills its packet.
 pub fn ends_rows(payload: &[u8], capabilities: Capabilities) -> bool {
     let limit = if capabilities.deprecate_eof() { crate::packet::PAYLOAD_MAX } else { 9 };
     payload.first() == Some(&EOF) && payload.len() < limit
 }
 
-/// A statement or a connection failed.
+/// An ERR packet, which reports that a command or a connection failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErrPacket {
     /// MySQL's error number.
     pub code: u16,
     /// SQLSTATE.
     pub sql_state: [u8; 5],
-    /// What happened; not always UTF-8 when it comes from a server.
+    /// The error message. A server's message is not always UTF-8.
     pub message: Bytes,
 }
 
 impl ErrPacket {
-    /// An error with a text of our own.
+    /// Creates an error with the given code, SQLSTATE and message.
     pub fn new(code: u16, sql_state: &[u8; 5], message: impl Into<String>) -> Self {
         Self { code, sql_state: *sql_state, message: Bytes::from(message.into()) }
     }
 
-    /// Appends the payload. Messages over `MESSAGE_MAX` bytes are cut at a character's end.
+    /// Appends the payload. The message is truncated to `MESSAGE_MAX` at a character boundary.
     pub fn encode(&self, capabilities: Capabilities, out: &mut BytesMut) {
         out.put_u8(ERR);
         out.put_u16_le(self.code);
@@ -197,12 +197,11 @@ impl ErrPacket {
         out.extend_from_slice(cut_message(&self.message));
     }
 
-    /// Decodes a payload led by `0xff`, with or without SQLSTATE (errors before the handshake have
-    /// none).
+    /// Decodes a payload with header `0xff`. Errors sent before the handshake have no SQLSTATE.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        if reader.u8("ERR lead")? != ERR {
-            return Err(DecodeError::Invalid { field: "ERR lead" });
+        if reader.u8("ERR packet header")? != ERR {
+            return Err(DecodeError::Invalid { field: "ERR packet header" });
         }
         let code = reader.u16("error number")?;
         let mut sql_state = *b"HY000";
@@ -213,7 +212,7 @@ impl ErrPacket {
         Ok(Self { code, sql_state, message: Bytes::copy_from_slice(reader.rest()) })
     }
 
-    /// The message for people: bytes that are not UTF-8 are replaced.
+    /// Returns the message for display, with invalid UTF-8 replaced.
     pub fn message_text(&self) -> std::borrow::Cow<'_, str> {
         String::from_utf8_lossy(&self.message)
     }

@@ -1,4 +1,4 @@
-//! Rows of the text and of the binary protocol: readers that copy nothing, and writers.
+//! Zero-copy readers, and writers, for result set rows in the text and binary protocols.
 
 use bytes::{BufMut, BytesMut};
 
@@ -6,14 +6,14 @@ use crate::cursor::{DecodeError, Reader};
 use crate::lenenc;
 use crate::value::{ColumnType, Value};
 
-/// Iterates over the values of a text row: `None` is NULL. Ends after an error.
+/// Iterates over the values of a text protocol row; `None` is NULL. Stops after an error.
 #[derive(Clone, Debug)]
 pub struct TextRow<'a> {
     reader: Reader<'a>,
 }
 
 impl<'a> TextRow<'a> {
-    /// The values of `payload`.
+    /// Creates an iterator over the row in `payload`.
     pub fn new(payload: &'a [u8]) -> Self {
         Self { reader: Reader::new(payload) }
     }
@@ -42,16 +42,16 @@ pub fn put_text(out: &mut BytesMut, value: Option<&[u8]>) {
     }
 }
 
-/// Type and sign of a column of a binary row.
+/// The type and signedness of a column in a binary protocol row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BinaryColumn {
-    /// Type.
+    /// The column type.
     pub kind: ColumnType,
     /// Whether integers are unsigned.
     pub unsigned: bool,
 }
 
-/// Iterates over the values of a binary row. Ends after an error.
+/// Iterates over the values of a binary protocol row. Stops after an error.
 #[derive(Clone, Debug)]
 pub struct BinaryRow<'a> {
     columns: &'a [BinaryColumn],
@@ -60,15 +60,15 @@ pub struct BinaryRow<'a> {
     position: usize,
 }
 
-/// Bits before the first column in a binary row's null bitmap.
+/// Bit offset of the first column in a binary row's NULL bitmap.
 const NULL_BITS_OFFSET: usize = 2;
 
 impl<'a> BinaryRow<'a> {
-    /// The values of `payload`, whose columns are `columns`.
+    /// Creates an iterator over the row in `payload`, whose types are given by `columns`.
     pub fn new(payload: &'a [u8], columns: &'a [BinaryColumn]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        if reader.u8("row lead")? != 0 {
-            return Err(DecodeError::Invalid { field: "row lead" });
+        if reader.u8("binary row header")? != 0 {
+            return Err(DecodeError::Invalid { field: "binary row header" });
         }
         let nulls = reader.bytes((columns.len() + NULL_BITS_OFFSET).div_ceil(8), "null bitmap")?;
         Ok(Self { columns, nulls, reader, position: 0 })

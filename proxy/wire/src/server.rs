@@ -1,4 +1,4 @@
-//! Taking in a client: the driver of `handshake::server_side`, with time limit and error packets.
+//! Accepts a client: runs the server side of the handshake, with a timeout and error packets.
 
 use crate::{
     auth::{
@@ -21,56 +21,56 @@ use thiserror::Error;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
-/// Knows the accounts.
+/// Looks up accounts for authentication.
 pub trait Authenticator: Sync {
-    /// The verifiers of a user, `None` if there is no such user. Must not wait.
+    /// Returns the user's verifiers, or `None` if there is no such user. Must not block.
     fn look_up(&self, user: &str) -> Option<Verifiers>;
 }
 
-/// How clients are taken in. Shared by all connections of a listener.
+/// Handshake and authentication settings, shared by all connections of a listener.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// The version, as `SELECT VERSION()` would show it. The greeting puts `5.5.5-` before a MariaDB 10,
-    /// as MariaDB 10 itself does.
+    /// The version, as `SELECT VERSION()` shows it. The initial handshake prefixes a MariaDB 10
+    /// version with `5.5.5-`, as MariaDB 10 does.
     pub server_version: String,
-    /// Capabilities that are offered; SSL is added and removed as `tls` says.
+    /// The capabilities to offer. SSL is offered exactly when `tls` is set.
     pub capabilities: Capabilities,
-    /// The collation that is offered.
+    /// The collation id sent in the initial handshake.
     pub charset: u8,
-    /// The plugin that is offered first. Clients that start with the other one are served too. The
-    /// default is the one of MariaDB, which needs neither TLS nor a public key.
+    /// The plugin named in the initial handshake; clients may use the other one too. Defaults to
+    /// MariaDB's `mysql_native_password`, which needs neither TLS nor a public key.
     pub default_plugin: Plugin,
-    /// TLS, if there is a certificate.
+    /// The TLS configuration; `None` disables TLS.
     pub tls: Option<Arc<rustls::ServerConfig>>,
     /// Whether clients on TCP must use TLS.
     pub tls_required: bool,
-    /// Key pair for passwords over open connections.
+    /// The RSA key pair for password exchange over unencrypted connections.
     pub rsa: Arc<RsaKey>,
-    /// Proofs of passwords that were checked.
+    /// The fast authentication cache of `caching_sha2_password`.
     pub cache: Arc<Sha2Cache>,
-    /// Verifiers that stand in for unknown users.
+    /// The verifiers that unknown users are checked against.
     pub decoy: Verifiers,
-    /// Load balancers that may say for whom they connect.
+    /// Networks of the load balancers that may send PROXY protocol headers.
     pub forwarders: Vec<Network>,
-    /// Time for the whole login.
+    /// Timeout for the whole connection phase.
     pub login_timeout: Duration,
-    /// Largest payload that is taken after the login, in bytes.
+    /// Maximum size of a received payload after authentication, in bytes.
     pub max_allowed_packet: usize,
 }
 
-/// Why a configuration cannot be made.
+/// Why a server configuration cannot be created.
 #[derive(Clone, Copy, Debug, Error)]
 pub enum ServerConfigError {
-    /// No key pair.
-    #[error("cannot make the key pair for passwords")]
+    /// RSA key generation failed.
+    #[error("cannot generate the RSA key pair for password exchange")]
     Rsa(#[from] RsaError),
-    /// No random bytes.
-    #[error("cannot make the stand-in for unknown users")]
+    /// The random number generator failed.
+    #[error("cannot generate the decoy password for unknown users")]
     Random(#[from] RandomError),
 }
 
 impl ServerConfig {
-    /// A configuration without TLS. Makes a key pair, which takes up to a second.
+    /// Creates a configuration without TLS. Generates an RSA key pair, which takes up to 1 s.
     pub fn new(server_version: impl Into<String>) -> Result<Self, ServerConfigError> {
         Ok(Self {
             server_version: server_version.into(),
@@ -108,52 +108,52 @@ impl ServerConfig {
     }
 }
 
-/// What costs little and gets most of it.
+/// A cheap zstd level that achieves most of the possible compression.
 const ZSTD_LEVEL: u8 = 3;
 
-/// A client that proved who it is. It still waits: the caller answers with an OK packet, or with an
-/// ERR packet (no such database, too many connections) and closes.
+/// An authenticated client that awaits the final reply. The caller sends an OK packet, or sends an
+/// ERR packet (unknown database, too many connections) and closes the connection.
 #[derive(Debug)]
 pub struct Accepted {
     /// The connection, ready for the OK packet.
     pub connection: Connection,
-    /// What the client said about itself, with the capabilities of both sides.
+    /// The client's login details and the negotiated capabilities.
     pub login: Login,
     /// The client's address, `localhost` for a Unix socket.
     pub host: String,
-    /// The same with its port, where a load balancer has said it.
+    /// The client's address and port from the PROXY protocol header, if there was one.
     pub forwarded: Option<SocketAddr>,
-    /// The challenge of the greeting, for COM_CHANGE_USER.
+    /// The challenge of the initial handshake, which COM_CHANGE_USER reuses.
     pub scramble: Scramble,
 }
 
-/// Why a client was not taken in. It was told, as far as it could be.
+/// Why a client was not accepted. The client has been sent an error where possible.
 #[derive(Debug, Error)]
 pub enum AcceptError {
-    /// The login took too long.
-    #[error("the login was not complete in time")]
+    /// The login timeout expired.
+    #[error("login timed out")]
     TimedOut,
-    /// The connection broke.
-    #[error("the connection broke during the login")]
+    /// The connection was lost during the handshake.
+    #[error("connection lost during the handshake")]
     Connection(#[from] ConnectionError),
-    /// TLS could not be started.
-    #[error("cannot start TLS")]
+    /// The TLS handshake failed.
+    #[error("TLS handshake failed")]
     Tls(#[source] std::io::Error),
-    /// The client was refused: wrong password, or packets that make no sense.
-    #[error("the login was refused: {0}")]
+    /// The client was rejected, for example for a wrong password or a malformed packet.
+    #[error("login rejected: {0}")]
     Refused(ErrPacket),
-    /// A command that cannot be read.
-    #[error("cannot read the command")]
+    /// The COM_CHANGE_USER packet is malformed.
+    #[error("malformed command packet")]
     Malformed(#[from] DecodeError),
-    /// The machine cannot do it.
-    #[error("the system gives no random bytes")]
+    /// The random number generator failed.
+    #[error("the system random number generator failed")]
     Random(#[from] RandomError),
-    /// The task that checks passwords ended.
+    /// The password check task ended without a result.
     #[error("the password check was cancelled")]
     CheckCancelled,
 }
 
-/// Takes a client in. `connection_id` is what the client shows and kills by.
+/// Authenticates a new client. `connection_id` is the id that the client displays and uses in KILL.
 pub async fn accept(
     stream: impl Into<Stream>,
     connection_id: u32,
@@ -192,7 +192,7 @@ pub async fn accept(
     Ok(accepted)
 }
 
-/// What follows the OK packet is compressed, if that was agreed.
+/// Enables compression, if negotiated, for everything after the OK packet.
 fn compressing(connection: Connection, agreed: Capabilities) -> Connection {
     let method = if agreed.contains(Capabilities::COMPRESS) {
         Method::Zlib
@@ -205,14 +205,14 @@ fn compressing(connection: Connection, agreed: Capabilities) -> Connection {
         .wrapped(|stream| Stream::Compressed(Box::new(Compressed::after_flush(stream, method))))
 }
 
-/// For whom a load balancer connects, if it does not for itself.
+/// Reads the client's address from a PROXY header; `None` if no client is being forwarded.
 async fn client_of(connection: &mut Connection) -> Result<Option<SocketAddr>, AcceptError> {
     match forwarded::read(connection).await? {
         Forwarded::Itself => Ok(None),
         Forwarded::For(client) => Ok(Some(client)),
         Forwarded::Malformed => {
             let error =
-                ErrPacket::new(1043, b"08S01", "Bad handshake: no PROXY header is like this");
+                ErrPacket::new(1043, b"08S01", "Bad handshake: malformed PROXY protocol header");
             Err(refuse(connection, error).await)
         }
     }
@@ -233,8 +233,8 @@ fn finish(
     Ok(Accepted { connection, login, host, forwarded: None, scramble })
 }
 
-/// Logs another user in on a connection, as COM_CHANGE_USER asks. `rest` is what follows the
-/// command byte. On success the caller resets the session and answers with OK; otherwise it closes.
+/// Reauthenticates a connection for COM_CHANGE_USER. `rest` is the payload after the command byte.
+/// On success the caller resets the session and sends OK; otherwise it closes the connection.
 pub async fn change_user(
     connection: Connection,
     rest: &[u8],
@@ -313,7 +313,7 @@ async fn read(connection: &mut Connection) -> Result<Bytes, AcceptError> {
     }
 }
 
-/// MySQL's error for bytes that are not packets in order and within the limits.
+/// Converts a framing error to the corresponding MySQL error.
 pub fn frame_error(error: &FrameError) -> ErrPacket {
     match error {
         FrameError::OutOfOrder { .. } => ErrPacket::new(1156, b"08S01", "Got packets out of order"),
@@ -324,7 +324,7 @@ pub fn frame_error(error: &FrameError) -> ErrPacket {
     }
 }
 
-/// Tells the client, as far as it listens, and turns the error into the outcome.
+/// Sends `error` to the client on a best-effort basis, and shuts the connection down.
 async fn refuse(connection: &mut Connection, error: ErrPacket) -> AcceptError {
     connection.queue_with(|out| error.encode(Capabilities::PROTOCOL_41, out));
     match connection.shutdown().await {

@@ -10,9 +10,9 @@ use crate::lenenc;
 pub enum SessionChange {
     /// A system variable has a new value.
     SystemVariable {
-        /// Its name.
+        /// The variable name.
         name: Bytes,
-        /// Its value as text.
+        /// The new value, as text.
         value: Bytes,
     },
     /// The default database changed.
@@ -21,18 +21,18 @@ pub enum SessionChange {
     StateChanged(bool),
     /// GTIDs of the statement.
     Gtids {
-        /// Encoding of the text; 0 is the only one known.
+        /// The encoding specification; 0 is the only known value.
         encoding: u8,
         /// The GTID set.
         gtids: Bytes,
     },
     /// Statements that would restart the transaction with the same characteristics.
     TransactionCharacteristics(Bytes),
-    /// The eight-letter transaction state, such as `T_____W_`.
+    /// The 8-character transaction state, such as `T_____W_`.
     TransactionState(Bytes),
-    /// A kind that this crate does not know, kept as it came.
+    /// An unknown tracker type, preserved unchanged.
     Other {
-        /// The kind.
+        /// The tracker type code.
         kind: u8,
         /// The undecoded data.
         data: Bytes,
@@ -46,13 +46,13 @@ const GTIDS: u8 = 3;
 const TRANSACTION_CHARACTERISTICS: u8 = 4;
 const TRANSACTION_STATE: u8 = 5;
 
-/// Decodes the session state block of an OK packet (without its length).
+/// Decodes the session state block of an OK packet, without its length prefix.
 pub fn decode(block: &[u8]) -> Result<Vec<SessionChange>, DecodeError> {
     let mut reader = Reader::new(block);
     let mut changes = Vec::new();
     while !reader.is_empty() {
-        let kind = reader.u8("session change kind")?;
-        let data = reader.lenenc_bytes("session change")?;
+        let kind = reader.u8("session state change type")?;
+        let data = reader.lenenc_bytes("session state change")?;
         decode_entry(kind, data, &mut changes)?;
     }
     Ok(changes)
@@ -96,7 +96,7 @@ fn decode_entry(
     Ok(())
 }
 
-/// Appends the session state block with its length.
+/// Appends the session state block with its length prefix.
 pub fn encode(changes: &[SessionChange], out: &mut BytesMut) {
     let mut block = BytesMut::new();
     let mut data = BytesMut::new();

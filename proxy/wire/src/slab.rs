@@ -1,27 +1,27 @@
-//! Buffers that a thread's connections share. A connection holds one only while bytes are in
-//! it, so that an idle connection costs none and a busy one does not allocate.
+//! A per-thread pool of I/O buffers (slabs). A connection holds one only while it contains data, so
+//! an idle connection uses no buffer and a busy one does not allocate.
 
 use bytes::BytesMut;
 use std::cell::RefCell;
 
-/// Bytes of a slab.
+/// Size of a slab in bytes.
 pub(crate) const SLAB_LENGTH: usize = 16 * 1024;
-/// A buffer that has grown beyond this is freed and not kept.
+/// A buffer that has grown beyond this many bytes is freed instead of pooled.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
-/// Slabs that a thread keeps at most.
+/// Maximum number of pooled slabs per thread.
 const KEPT_MAX: usize = 64;
 
 thread_local! {
     static KEPT: RefCell<Vec<BytesMut>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An empty buffer with room for [`SLAB_LENGTH`] bytes.
+/// Returns an empty buffer with capacity for [`SLAB_LENGTH`] bytes.
 pub(crate) fn take() -> BytesMut {
     let kept = KEPT.with_borrow_mut(Vec::pop);
     kept.unwrap_or_else(|| BytesMut::with_capacity(SLAB_LENGTH))
 }
 
-/// Takes a buffer back, whatever is in it. One that others still share is left to them.
+/// Clears a buffer and returns it to the pool, unless its memory is still shared.
 pub(crate) fn give_back(mut slab: BytesMut) {
     if slab.capacity() == 0 {
         return;

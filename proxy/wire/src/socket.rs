@@ -1,6 +1,6 @@
-//! A TCP or Unix socket whose small writes may wait in the thread's [`outbox`]. To those above it that is one
-//! more buffer of the kernel's: bytes leave in order and by themselves, also after the socket is dropped, and a failure shows
-//! at the next read or write.
+//! A TCP or Unix socket whose small writes can be batched in the thread's [`outbox`]. To callers
+//! the outbox acts like a kernel buffer: bytes are sent in order without a flush, even after the
+//! socket is dropped, and a failure surfaces at the next read or write.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, UnixStream, tcp, unix};
 
 use crate::outbox;
 
-/// Bytes of one socket that wait at most; more are written at once, without a copy.
+/// Maximum number of pending bytes per socket. Larger writes are sent directly, without a copy.
 const WAITING_MAX: usize = 2 * 1024;
 
 /// A connected socket.
@@ -24,10 +24,10 @@ pub struct Socket {
     outlet: Arc<Outlet>,
 }
 
-/// The socket as the runtime has it.
+/// A reference to the underlying Tokio socket.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind<'a> {
-    /// TCP.
+    /// A TCP socket.
     Tcp(&'a TcpStream),
     /// A Unix socket.
     Unix(&'a UnixStream),
@@ -45,7 +45,7 @@ enum Half {
     Unix(unix::OwnedWriteHalf),
 }
 
-/// The side that writes, which the outbox keeps open while bytes wait.
+/// The write half, which the outbox keeps open while bytes are pending.
 #[derive(Debug)]
 pub(crate) struct Outlet {
     half: Half,
@@ -55,9 +55,9 @@ pub(crate) struct Outlet {
 #[derive(Debug, Default)]
 struct Waiting {
     bytes: Vec<u8>,
-    /// The outbox has the socket.
+    /// Whether the socket is scheduled in the outbox.
     posted: bool,
-    /// Bytes were lost, so that no others may follow.
+    /// The error that lost pending bytes. No further bytes may be sent after it.
     failed: Option<ErrorKind>,
 }
 
@@ -80,7 +80,7 @@ impl Socket {
         Self { inlet, outlet: Arc::new(Outlet { half, waiting: Mutex::default() }) }
     }
 
-    /// What it is. What is written there passes the bytes that wait.
+    /// Returns the underlying socket. Writing to it directly overtakes any pending bytes.
     #[inline]
     pub fn kind(&self) -> Kind<'_> {
         match &self.inlet {
@@ -89,7 +89,7 @@ impl Socket {
         }
     }
 
-    /// Does `write` until the kernel has room for it.
+    /// Retries `write` until the socket's send buffer has space.
     fn poll_with_room<T>(
         &self,
         cx: &mut Context<'_>,
@@ -126,7 +126,7 @@ impl Half {
 }
 
 impl Waiting {
-    /// Gives the kernel all that waits; `WouldBlock` when it has no room for the rest.
+    /// Writes all pending bytes. Returns `WouldBlock` if the socket's send buffer fills up.
     fn send(&mut self, half: &Half) -> io::Result<()> {
         while !self.bytes.is_empty() && self.failed.is_none() {
             match half.try_write(&[IoSlice::new(&self.bytes)]) {
@@ -135,7 +135,7 @@ impl Waiting {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Err(error),
                 Err(error) => {
                     self.failed = Some(error.kind());
-                    // Whoever waits for the answer must find that there will be none. It may be closed already.
+                    // Wake any reader that awaits a response. The socket may already be closed.
                     let _ = half.shut_down(Shutdown::Both);
                 }
             }
@@ -145,7 +145,7 @@ impl Waiting {
 }
 
 impl Outlet {
-    /// For the outbox: sends what waits. False when it has to come again, after [`Outlet::room`].
+    /// Sends the pending bytes. Returns false if the outbox must retry after [`Outlet::room`].
     pub(crate) fn deliver(&self) -> bool {
         let mut waiting = self.waiting.lock();
         waiting.posted =
@@ -153,7 +153,7 @@ impl Outlet {
         !waiting.posted
     }
 
-    /// Waits until the kernel may take more.
+    /// Waits until the socket is writable.
     pub(crate) async fn room(&self) -> io::Result<()> {
         match &self.half {
             Half::Tcp(half) => half.writable().await,
@@ -204,7 +204,7 @@ impl AsyncWrite for Socket {
         true
     }
 
-    /// What waits is on its way.
+    /// Does nothing: the outbox sends pending bytes without a flush.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

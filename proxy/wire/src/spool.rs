@@ -1,5 +1,5 @@
-//! Answers that are kept to be read again later, as the rows of a cursor: what does not stay in memory is in a file
-//! that has no name, and is gone with the process at the latest.
+//! Buffers response packets to be read later, such as the rows of a cursor. Data that does not fit
+//! in memory goes to an anonymous temporary file, which never outlives the process.
 
 use std::io;
 use std::pin::Pin;
@@ -12,45 +12,45 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt};
 
 use crate::packet::{HEADER_LENGTH, Header, PAYLOAD_MAX};
 
-/// Bytes that are read from the file at once.
+/// Size of one read from the file, in bytes.
 const READ_LENGTH: usize = 256 * 1024;
 
-/// Why packets could not be kept.
+/// Why packets could not be spooled.
 #[derive(Debug, Error)]
 pub enum SpoolError {
-    /// There were more than may be kept.
-    #[error("more than {max} bytes")]
+    /// The data exceeds the spool's size limit.
+    #[error("the spool limit of {max} bytes was exceeded")]
     Full {
-        /// The limit.
+        /// The limit in bytes.
         max: u64,
     },
-    /// The disk refuses.
-    #[error("the file for them cannot be used")]
+    /// An I/O error on the temporary file.
+    #[error("cannot write the temporary spool file")]
     File(#[from] io::Error),
 }
 
-/// Packets that are kept. Written first, then read.
+/// A packet buffer that spills to disk. It is written completely, then read.
 #[derive(Debug, Default)]
 pub struct Spool {
     file: Option<File>,
-    /// Bytes of the file.
+    /// Size of the file in bytes.
     length: u64,
     max: u64,
     failed: Option<SpoolError>,
-    /// What was read, or never left the memory.
+    /// Bytes read from the file, or all data if nothing was spilled.
     read: BytesMut,
-    /// What comes behind the file.
+    /// In-memory bytes that follow the file's content.
     tail: BytesMut,
 }
 
 impl Spool {
-    /// An empty one, with room for so many bytes in its file.
+    /// Creates an empty spool whose file may grow to `max` bytes.
     pub fn new(max: u64) -> Self {
         Self { max, ..Self::default() }
     }
 
-    /// Takes bytes into the file. Cancel-safe: what is taken is gone from `bytes`. After an error all are dropped, and
-    /// [`Spool::begin`] tells it.
+    /// Moves `bytes` to the file. Cancel-safe: written bytes are removed from `bytes`. After an
+    /// error all input is discarded, and [`Spool::begin`] returns the error.
     pub(crate) fn poll_put(&mut self, cx: &mut Context<'_>, bytes: &mut BytesMut) -> Poll<()> {
         while self.failed.is_none() && !bytes.is_empty() {
             match ready!(self.poll_write(cx, bytes)) {
@@ -80,10 +80,10 @@ impl Spool {
         Pin::new(file).poll_write(cx, bytes).map_err(SpoolError::from)
     }
 
-    /// Ends the writing: `tail` is the rest, which stays in memory.
+    /// Switches from writing to reading. `tail` is the remaining data, which stays in memory.
     ///
     /// # Errors
-    /// Something could not be kept.
+    /// The size limit was exceeded, or the file could not be written.
     pub async fn begin(&mut self, tail: BytesMut) -> Result<(), SpoolError> {
         if let Some(error) = self.failed.take() {
             return Err(error);
@@ -98,7 +98,7 @@ impl Spool {
         Ok(())
     }
 
-    /// The packets of the next payload, as they were queued; None behind the last one. Cancel-safe.
+    /// Returns the next payload with its packet headers; `None` after the last one. Cancel-safe.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -113,7 +113,7 @@ impl Spool {
         }
     }
 
-    /// Reads on; false at the end.
+    /// Reads more data. Returns false at the end.
     async fn read_some(&mut self) -> io::Result<bool> {
         if let Some(file) = &mut self.file {
             self.read.reserve(READ_LENGTH);
@@ -128,7 +128,7 @@ impl Spool {
     }
 }
 
-/// Bytes of the packets of the first payload, if all are there.
+/// Returns the size of the first payload with its headers; `None` if it is incomplete.
 fn payload_length(packets: &[u8]) -> Option<usize> {
     let mut length = 0;
     loop {
@@ -185,6 +185,6 @@ mod tests {
         put(&mut spool, BytesMut::from(&[0; 8][..])).await;
         put(&mut spool, BytesMut::from(&[0; 8][..])).await;
         let told = spool.begin(BytesMut::new()).await.unwrap_err();
-        assert_eq!(told.to_string(), "more than 10 bytes");
+        assert_eq!(told.to_string(), "the spool limit of 10 bytes was exceeded");
     }
 }

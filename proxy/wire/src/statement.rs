@@ -1,4 +1,4 @@
-//! Prepared statements: the prepare response, and the execute packet with its parameters.
+//! Prepared statements: the COM_STMT_PREPARE response, and COM_STMT_EXECUTE with its parameters.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use crate::command::code;
 use crate::cursor::{DecodeError, Reader};
 use crate::value::{ColumnType, Value};
 
-/// The answer to COM_STMT_PREPARE, before the definitions of parameters and columns.
+/// COM_STMT_PREPARE_OK, which precedes the parameter and column definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrepareOk {
-    /// Number of the statement on this connection.
+    /// The statement id on this connection.
     pub statement_id: u32,
-    /// Columns of the result; 0 if there is none.
+    /// Number of result columns; 0 if the statement returns no result set.
     pub columns: u16,
-    /// Parameters (`?`) of the statement.
+    /// Number of parameter markers (`?`).
     pub parameters: u16,
     /// Number of warnings.
     pub warnings: u16,
@@ -33,11 +33,11 @@ impl PrepareOk {
         out.put_u16_le(self.warnings);
     }
 
-    /// Decodes a payload led by `0x00`.
+    /// Decodes a payload with header `0x00`.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        if reader.u8("prepare lead")? != 0 {
-            return Err(DecodeError::Invalid { field: "prepare lead" });
+        if reader.u8("prepare response status")? != 0 {
+            return Err(DecodeError::Invalid { field: "prepare response status" });
         }
         let statement_id = reader.u32("statement id")?;
         let columns = reader.u16("columns")?;
@@ -49,10 +49,10 @@ impl PrepareOk {
     }
 }
 
-/// Type of a parameter. It is sent with the first execution and may be left out later.
+/// The type of a parameter. It is sent with the first execution and may be omitted later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParameterType {
-    /// Type.
+    /// The column type code.
     pub kind: ColumnType,
     /// Whether integers are unsigned.
     pub unsigned: bool,
@@ -69,11 +69,11 @@ pub const CURSOR_READ_ONLY: u8 = 1;
 /// A decoded COM_STMT_EXECUTE.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Execute<'a> {
-    /// Number of the statement.
+    /// The prepared statement id.
     pub statement_id: u32,
     /// Cursor flags.
     pub cursor: u8,
-    /// The types, when this packet brings them; to be kept for the next execution.
+    /// The parameter types, if this packet includes them. Keep them for later executions.
     pub new_types: Option<ParameterTypes>,
     /// The values, one for each parameter.
     pub values: SmallVec<[Parameter<'a>; 8]>,
@@ -82,15 +82,15 @@ pub struct Execute<'a> {
 /// A parameter's value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Parameter<'a> {
-    /// A value that came in the packet.
+    /// A value sent in the COM_STMT_EXECUTE packet.
     Value(Value<'a>),
-    /// The value came before in COM_STMT_SEND_LONG_DATA packets.
+    /// A value sent earlier in COM_STMT_SEND_LONG_DATA packets.
     Long(&'a [u8]),
 }
 
 impl<'a> Execute<'a> {
-    /// Decodes a payload, command byte included, for a statement of `parameters` parameters whose
-    /// types of the last execution were `known` and whose long data so far is `long`.
+    /// Decodes a payload, including the command byte. `parameters` is the statement's parameter
+    /// count, `known` the types from its previous execution, and `long` its accumulated long data.
     pub fn decode(
         payload: &'a [u8],
         parameters: usize,
@@ -109,7 +109,7 @@ impl<'a> Execute<'a> {
             return Ok(execute);
         }
         let nulls = reader.bytes(parameters.div_ceil(8), "null bitmap")?;
-        if reader.u8("new parameters bound")? == 1 {
+        if reader.u8("new parameters bound flag")? == 1 {
             execute.new_types = Some(decode_types(&mut reader, parameters)?);
         }
         let missing = DecodeError::Invalid { field: "parameter types" };
@@ -138,7 +138,7 @@ pub(crate) fn decode_types(
     reader: &mut Reader<'_>,
     parameters: usize,
 ) -> Result<ParameterTypes, DecodeError> {
-    // The bytes are taken before the memory is.
+    // Check that the bytes are present before allocating.
     let bytes = reader.bytes(parameters * 2, "parameter types")?;
     bytes
         .chunks_exact(2)
@@ -185,15 +185,15 @@ pub fn encode_execute(
     Ok(())
 }
 
-/// Replaces the statement number in the payload of any COM_STMT_* command but prepare, so that it
-/// can be forwarded as it is otherwise. Payloads that are too short are left alone.
+/// Replaces the statement id in the payload of any COM_STMT_* command except COM_STMT_PREPARE, so
+/// that it can be forwarded otherwise unchanged. Ignores payloads that are too short.
 pub fn set_statement_id(payload: &mut [u8], statement_id: u32) {
     if let Some(place) = payload.get_mut(1..5) {
         place.copy_from_slice(&statement_id.to_le_bytes());
     }
 }
 
-/// Long data of one statement's parameters, gathered until the next execution. Bounded.
+/// Size-limited COM_STMT_SEND_LONG_DATA values of one statement, kept until its next execution.
 #[derive(Clone, Debug, Default)]
 pub struct LongData {
     values: BTreeMap<u16, BytesMut>,
@@ -201,13 +201,13 @@ pub struct LongData {
 }
 
 impl LongData {
-    /// No data.
+    /// Creates an empty set of long data.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a piece of the value of `parameter`, which must be below `parameters`, the number that
-    /// the statement has. The total over all parameters may not exceed `limit` bytes.
+    /// Appends a chunk to the value of `parameter`, which must be less than the statement's
+    /// parameter count, `parameters`. The total over all parameters must not exceed `limit` bytes.
     pub fn append(
         &mut self,
         parameter: u16,
@@ -226,29 +226,29 @@ impl LongData {
         Ok(())
     }
 
-    /// The value of a parameter, if any piece of it came.
+    /// Returns a parameter's long data, if any was received.
     pub fn get(&self, parameter: usize) -> Option<&[u8]> {
         let value = self.values.get(&u16::try_from(parameter).ok()?)?;
         Some(value)
     }
 
-    /// The parameters with long data and their values.
+    /// Iterates over the parameter indexes that have long data, with their values.
     pub fn iter(&self) -> impl Iterator<Item = (u16, &[u8])> {
         self.values.iter().map(|(parameter, value)| (*parameter, &value[..]))
     }
 
-    /// Whether no piece came.
+    /// Whether no long data was received.
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
 
-    /// Forgets everything, as after an execution or COM_STMT_RESET.
+    /// Discards all long data, as after an execution or COM_STMT_RESET.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
-/// The command a statement's long data is forwarded with.
+/// Appends a COM_STMT_SEND_LONG_DATA payload.
 pub fn encode_long_data(statement_id: u32, parameter: u16, data: &Bytes, out: &mut BytesMut) {
     crate::command::Command::StmtSendLongData { statement_id, parameter, data }.encode(out);
 }

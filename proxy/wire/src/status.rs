@@ -9,7 +9,7 @@ pub struct Status(u16);
 
 bitflags! {
     impl Status: u16 {
-        /// No flag.
+        /// The empty set.
         const NONE = 0;
         /// A transaction is open.
         const IN_TRANS = 0x0001;
@@ -21,7 +21,7 @@ bitflags! {
         const NO_GOOD_INDEX_USED = 0x0010;
         /// No index was used.
         const NO_INDEX_USED = 0x0020;
-        /// A cursor is open: rows come by COM_STMT_FETCH.
+        /// A cursor is open; rows are fetched with COM_STMT_FETCH.
         const CURSOR_EXISTS = 0x0040;
         /// The cursor's last row was sent.
         const LAST_ROW_SENT = 0x0080;
@@ -33,7 +33,7 @@ bitflags! {
         const METADATA_CHANGED = 0x0400;
         /// The query was slow.
         const QUERY_WAS_SLOW = 0x0800;
-        /// These are the output parameters of a procedure.
+        /// The result set holds the OUT parameters of a stored procedure.
         const PS_OUT_PARAMS = 0x1000;
         /// A read-only transaction is open.
         const IN_TRANS_READONLY = 0x2000;

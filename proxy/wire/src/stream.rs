@@ -1,4 +1,4 @@
-//! The byte streams that connections run over: TCP or Unix sockets, plain or in TLS.
+//! The transport of a connection: a TCP or Unix socket, with optional TLS and compression.
 
 use std::io;
 use std::pin::Pin;
@@ -10,21 +10,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsStream;
 
-/// A socket, or TLS over one.
+/// A socket, optionally wrapped in TLS or compression.
 #[derive(Debug)]
 pub enum Stream {
-    /// Without TLS.
+    /// An unencrypted, uncompressed socket.
     Plain(Socket),
-    /// With TLS, on either side.
+    /// A client-side or server-side TLS stream.
     Tls(Box<TlsStream<Socket>>),
-    /// In compressed frames.
+    /// The compressed protocol over another stream.
     Compressed(Box<Compressed>),
 }
 
 impl From<TcpStream> for Stream {
-    /// Turns Nagle's algorithm off: packets are written in batches already.
+    /// Disables Nagle's algorithm, since packets are already written in batches.
     fn from(stream: TcpStream) -> Self {
-        // A socket that refuses the option is slower, and otherwise in order.
+        // If the option cannot be set, the socket is slower but still works.
         let _ = stream.set_nodelay(true);
         Self::Plain(stream.into())
     }
@@ -37,7 +37,7 @@ impl From<UnixStream> for Stream {
 }
 
 impl Stream {
-    /// The socket below.
+    /// Returns the underlying socket.
     pub fn socket(&self) -> &Socket {
         match self {
             Self::Plain(socket) => socket,
@@ -55,13 +55,13 @@ impl Stream {
         }
     }
 
-    /// Whether it may keep bytes to itself, read or written.
+    /// Whether a TLS or compression layer may buffer bytes in either direction.
     pub(crate) fn is_wrapped(&self) -> bool {
         !matches!(self, Self::Plain(_))
     }
 
-    /// Whether a read may find something: asks no system call. TLS may have bytes that it
-    /// has read already, so that it is always asked itself.
+    /// Polls for read readiness without a system call. TLS and compressed streams are always ready,
+    /// because they may hold buffered bytes.
     pub(crate) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(socket) => match socket.kind() {
@@ -72,12 +72,12 @@ impl Stream {
         }
     }
 
-    /// Whether nobody else can read what is sent: TLS, or a socket that does not leave the machine.
+    /// Whether the transport is secure: TLS or a Unix socket.
     pub fn is_confidential(&self) -> bool {
         self.is_tls() || matches!(self.socket().kind(), Kind::Unix(_))
     }
 
-    /// The peer as users of MySQL know it: an address, or `localhost` for a Unix socket.
+    /// Returns the peer's host as MySQL shows it: an IP address, or `localhost` for a Unix socket.
     pub fn peer_host(&self) -> String {
         match self.socket().kind() {
             Kind::Unix(_) => "localhost".to_owned(),
@@ -88,7 +88,7 @@ impl Stream {
         }
     }
 
-    /// The certificate that the peer has proved to be its own, as DER.
+    /// Returns the peer's DER-encoded TLS certificate, if it authenticated with one.
     pub fn peer_certificate(&self) -> Option<&[u8]> {
         match self {
             Self::Plain(_) => None,
@@ -97,7 +97,7 @@ impl Stream {
         }
     }
 
-    /// TLS protocol version and cipher suite, for status displays.
+    /// Returns the TLS version and cipher suite, for status output; `None` without TLS.
     pub fn tls_details(&self) -> Option<(String, String)> {
         let stream = match self {
             Self::Plain(_) => return None,

@@ -1,4 +1,4 @@
-//! Dates and times of the binary protocol: their packed forms and their text.
+//! Temporal values of the binary protocol: their wire encoding and their text format.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 
 use crate::cursor::{DecodeError, Reader};
 
-/// A DATE, DATETIME or TIMESTAMP. Zero dates and any digits are kept as they came.
+/// A DATE, DATETIME or TIMESTAMP. Fields are not validated, and zero dates are preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DateTime {
     /// Year.
@@ -25,10 +25,10 @@ pub struct DateTime {
     pub micros: u32,
 }
 
-/// A TIME: a signed span.
+/// A TIME: a signed duration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Time {
-    /// Whether the span is negative.
+    /// Whether the duration is negative.
     pub negative: bool,
     /// Whole days.
     pub days: u32,
@@ -43,7 +43,7 @@ pub struct Time {
 }
 
 impl DateTime {
-    /// Reads the packed form: a length of 0, 4, 7 or 11 and that many bytes.
+    /// Reads the binary encoding: a length of 0, 4, 7 or 11, followed by that many bytes.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let field = "date";
         let length = reader.u8(field)?;
@@ -64,7 +64,7 @@ impl DateTime {
         Ok(value)
     }
 
-    /// Appends the shortest packed form.
+    /// Appends the shortest binary encoding.
     pub fn encode(&self, out: &mut BytesMut) {
         let has_time = (self.hour, self.minute, self.second) != (0, 0, 0);
         let has_date = (self.year, self.month, self.day) != (0, 0, 0);
@@ -87,7 +87,7 @@ impl DateTime {
         }
     }
 
-    /// The date alone, as `YYYY-MM-DD`.
+    /// Formats the date part as `YYYY-MM-DD`.
     pub fn date_text(&self) -> String {
         format!("{:04}-{:02}-{:02}", self.year, self.month, self.day)
     }
@@ -103,7 +103,7 @@ impl fmt::Display for DateTime {
 }
 
 impl Time {
-    /// Reads the packed form: a length of 0, 8 or 12 and that many bytes.
+    /// Reads the binary encoding: a length of 0, 8 or 12, followed by that many bytes.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let field = "time";
         let length = reader.u8(field)?;
@@ -122,7 +122,7 @@ impl Time {
         Ok(value)
     }
 
-    /// Appends the shortest packed form.
+    /// Appends the shortest binary encoding.
     pub fn encode(&self, out: &mut BytesMut) {
         let zero = (self.days, self.hours, self.minutes, self.seconds) == (0, 0, 0, 0);
         let length = match (zero, self.micros) {
@@ -173,7 +173,7 @@ mod tests {
             out.clear();
             time.encode(&mut out);
             let back = Time::decode(&mut Reader::new(&out)).unwrap();
-            // Minus zero has no packed form of its own.
+            // Negative zero is encoded as zero.
             let without_sign = |time: Time| Time { negative: false, ..time };
             prop_assert_eq!(without_sign(back), without_sign(time));
             prop_assert!(back == time || (out.len() == 1 && negative));

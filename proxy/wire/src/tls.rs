@@ -1,5 +1,5 @@
-//! rustls configurations from PEM. The cryptography is aws-lc-rs', named explicitly: nothing depends on
-//! a process-wide default. Making certificates is not done here.
+//! Builds rustls configurations from existing PEM certificates and keys. The aws-lc-rs provider is
+//! selected explicitly, so nothing depends on a process-wide default.
 
 use std::sync::Arc;
 
@@ -11,26 +11,26 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use thiserror::Error;
 
-/// Why a TLS configuration cannot be made.
+/// Why a TLS configuration cannot be built.
 #[derive(Debug, Error)]
 pub enum TlsError {
-    /// Text that should be certificates in PEM is not.
-    #[error("cannot read PEM certificates")]
+    /// The certificates are not valid PEM.
+    #[error("cannot parse the PEM certificates")]
     Certificates(#[source] rustls_pki_types::pem::Error),
-    /// There is no certificate in the text.
-    #[error("no certificate in the PEM text")]
+    /// The PEM data contains no certificate.
+    #[error("no certificate found in the PEM data")]
     NoCertificate,
-    /// Text that should be a private key in PEM is not.
-    #[error("cannot read the PEM private key")]
+    /// The private key is missing or is not valid PEM.
+    #[error("cannot parse the PEM private key")]
     Key(#[source] rustls_pki_types::pem::Error),
-    /// rustls refuses the combination.
+    /// rustls rejected the configuration.
     #[error("cannot configure TLS")]
     Config(#[source] rustls::Error),
-    /// No client could be checked by these authorities.
-    #[error("cannot check the certificates of clients")]
+    /// A client certificate verifier cannot be built from the CA certificates.
+    #[error("cannot configure client certificate verification")]
     Clients(#[source] rustls::server::VerifierBuilderError),
-    /// The server's name is neither a DNS name nor an address.
-    #[error("not a server name: {0:?}")]
+    /// The server name is neither a DNS name nor an IP address.
+    #[error("invalid TLS server name {0:?}")]
     ServerName(String),
 }
 
@@ -53,8 +53,8 @@ fn roots(pem: &[u8]) -> Result<RootCertStore, TlsError> {
     Ok(roots)
 }
 
-/// A server's configuration from its certificate chain and key. Clients may show certificates that one of `clients`
-/// has signed; without these authorities they show none.
+/// Builds a server configuration from a certificate chain and its key. If `clients` holds CA
+/// certificates, clients may present a certificate signed by one; otherwise none is requested.
 pub fn server_config(
     chain_pem: &[u8],
     key_pem: &[u8],
@@ -80,19 +80,19 @@ pub fn server_config(
     Ok(Arc::new(config))
 }
 
-/// Whom a client believes to be the server it wants.
+/// How a client verifies the server's certificate.
 #[derive(Clone, Debug)]
 pub enum ServerTrust {
-    /// A server whose certificate is signed by one of these and made out to its name.
+    /// Require a certificate that is signed by one of these CAs and matches the server name.
     Roots {
-        /// Certificates of the authorities, in PEM.
+        /// The CA certificates, in PEM format.
         pem: Vec<u8>,
     },
-    /// Any server: encrypts, but proves nothing. The equal of `--ssl-verify-server-cert=0`.
+    /// Encrypt without verifying the server, like `--ssl-verify-server-cert=0`.
     Anyone,
 }
 
-/// A client's configuration.
+/// Builds a client configuration.
 pub fn client_config(trust: &ServerTrust) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
@@ -109,20 +109,20 @@ pub fn client_config(trust: &ServerTrust) -> Result<Arc<ClientConfig>, TlsError>
     Ok(Arc::new(config))
 }
 
-/// The authorities whose servers are trusted, read once.
+/// Trusted CA certificates, parsed once.
 #[derive(Clone)]
 pub struct Roots {
-    /// Their certificates, in PEM.
+    /// The CA certificates, in PEM format.
     pub pem: Arc<[u8]>,
-    /// What a client connects with.
+    /// A client configuration that trusts these CAs.
     pub config: Arc<ClientConfig>,
 }
 
 impl Roots {
-    /// From certificates in PEM.
+    /// Parses CA certificates in PEM format.
     ///
     /// # Errors
-    /// There is none, or one is damaged.
+    /// There is no certificate, or one is invalid.
     pub fn new(pem: Vec<u8>) -> Result<Self, TlsError> {
         let config = client_config(&ServerTrust::Roots { pem: pem.clone() })?;
         Ok(Self { pem: pem.into(), config })
@@ -135,12 +135,12 @@ impl std::fmt::Debug for Roots {
     }
 }
 
-/// A server's name as rustls wants it.
+/// Parses a DNS name or an IP address into a rustls server name.
 pub fn server_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|_| TlsError::ServerName(name.to_owned()))
 }
 
-/// Accepts every certificate; still checks that the peer holds its key.
+/// Accepts any certificate, but still checks that the peer holds its private key.
 #[derive(Debug)]
 struct AnyServer(Arc<CryptoProvider>);
 

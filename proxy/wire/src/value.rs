@@ -6,7 +6,7 @@ use crate::cursor::{DecodeError, Reader};
 use crate::lenenc;
 use crate::temporal::{DateTime, Time};
 
-/// A column's or parameter's type as sent.
+/// The type code of a column or parameter (`MYSQL_TYPE_*`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 #[expect(missing_docs, reason = "the names are the protocol's own")]
@@ -49,7 +49,7 @@ pub enum ColumnType {
 }
 
 impl ColumnType {
-    /// The type with this number.
+    /// Converts a type code, rejecting unknown ones.
     pub fn from_byte(byte: u8) -> Result<Self, DecodeError> {
         Ok(match byte {
             0 => Self::Decimal,
@@ -91,7 +91,7 @@ impl ColumnType {
         })
     }
 
-    /// How values of this type travel in the binary protocol; `None` if they cannot.
+    /// Returns the type's encoding in the binary protocol; `None` if it has none.
     pub fn layout(self) -> Option<Layout> {
         Some(match self {
             Self::Tiny | Self::Bool => Layout::Int1,
@@ -126,26 +126,26 @@ impl ColumnType {
     }
 }
 
-/// How a value is laid out in the binary protocol.
+/// The encoding of a value in the binary protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Layout {
-    /// One byte.
+    /// A 1-byte integer.
     Int1,
-    /// Two bytes.
+    /// A 2-byte integer.
     Int2,
-    /// Four bytes.
+    /// A 4-byte integer.
     Int4,
-    /// Eight bytes.
+    /// An 8-byte integer.
     Int8,
-    /// IEEE 754 of four bytes.
+    /// A 4-byte IEEE 754 float.
     Float,
-    /// IEEE 754 of eight bytes.
+    /// An 8-byte IEEE 754 float.
     Double,
-    /// A packed date, whose time part is not significant.
+    /// A length-prefixed date, whose time part is ignored.
     Date,
-    /// A packed date and time.
+    /// A length-prefixed date and time.
     DateTime,
-    /// A packed span.
+    /// A length-prefixed TIME.
     Time,
     /// A length-encoded string.
     Bytes,
@@ -162,22 +162,22 @@ pub enum Value<'a> {
     Int(i64),
     /// An unsigned integer.
     UInt(u64),
-    /// A single-precision number.
+    /// A FLOAT.
     Float(f32),
-    /// A double-precision number.
+    /// A DOUBLE.
     Double(f64),
-    /// Text, bytes, decimals, enums, bits and so on.
+    /// Any length-encoded value, such as a string, BLOB, DECIMAL, ENUM or BIT.
     Bytes(&'a [u8]),
-    /// A date.
+    /// A DATE.
     Date(DateTime),
-    /// A date and time.
+    /// A DATETIME or TIMESTAMP.
     DateTime(DateTime),
-    /// A span.
+    /// A TIME.
     Time(Time),
 }
 
 impl<'a> Value<'a> {
-    /// Reads one value that is not NULL.
+    /// Reads one non-NULL value.
     pub fn decode(
         reader: &mut Reader<'a>,
         kind: ColumnType,
@@ -204,8 +204,8 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// Appends the value as a column or parameter of type `kind`. Integers are cut to the type's
-    /// width; a value whose shape the type cannot carry is refused.
+    /// Appends the value as a column or parameter of type `kind`. Integers are truncated to the
+    /// type's width. Fails if the type cannot represent this kind of value.
     pub fn encode(&self, kind: ColumnType, out: &mut BytesMut) -> Result<(), DecodeError> {
         let field = "value";
         let layout = kind.layout().ok_or(DecodeError::Invalid { field })?;

@@ -1,7 +1,7 @@
-//! Values of server variables, as text results carry them.
+//! Interprets system variable values in text result sets.
 
-/// Whether a switch such as `read_only` is on. Most releases answer 0 or 1. MariaDB 12 answers OFF,
-/// ON, or the name of a stricter level.
+/// Whether a boolean variable such as `read_only` is on. Most releases return 0 or 1. MariaDB 12
+/// returns OFF, ON, or the name of a stricter level.
 pub fn is_on(value: impl AsRef<[u8]>) -> bool {
     !matches!(value.as_ref(), b"0" | b"OFF")
 }

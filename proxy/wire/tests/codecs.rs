@@ -1,4 +1,4 @@
-//! What one side encodes, the other decodes: responses, rows, statements, commands.
+//! Round-trip tests of the codecs for responses, rows, prepared statements and commands.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -124,7 +124,7 @@ fn ok_packets_with_and_without_session_tracking() {
             assert_eq!(&decode_rows_end(&out, capabilities).unwrap(), expected);
         }
     }
-    // A server that writes the info as the documentation says.
+    // A server that writes `info` as documented, with no length prefix.
     let bytes = b"\x00\x01\x00\x02\x00\x00\x00Rows";
     let ok = OkPacket::decode(bytes, Capabilities::PROTOCOL_41).unwrap();
     assert_eq!(ok.info, Bytes::from_static(b"Rows"));
@@ -158,7 +158,7 @@ fn long_data_is_bounded_and_replaces_values() {
     drop(execute);
     long.clear();
     assert!(long.is_empty() && Execute::decode(&out, 2, None, &long).is_err());
-    // Types that are neither sent nor known.
+    // The parameter types are neither in the packet nor known from an earlier execution.
     let mut again = out.to_vec();
     again[11] = 0;
     assert!(Execute::decode(&again, 2, None, &long).is_err());

@@ -1,5 +1,5 @@
-//! Every fuzz entry runs its corpus, mutations of it and random bytes. `UPDATE_CORPUS=1` writes the
-//! corpus anew from packets that the crate's own encoders make.
+//! Runs every fuzz target on its corpus, on mutations of it and on random bytes. `UPDATE_CORPUS=1`
+//! regenerates the corpus with the crate's own encoders.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 

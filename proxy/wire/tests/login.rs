@@ -1,4 +1,4 @@
-//! Both sides of the login against each other: plugins, transports, right and wrong passwords.
+//! Tests the client handshake against the server's, across plugins, transports and passwords.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
@@ -44,7 +44,7 @@ fn options(user: &str, password: &str) -> ConnectOptions {
     options
 }
 
-/// The server's side: takes the client in and says OK.
+/// Runs the server side: accepts the client and sends OK.
 async fn serve(stream: Stream, config: &ServerConfig) -> Result<Accepted, AcceptError> {
     let mut accepted = accept(stream, 77, config, &Accounts).await?;
     let capabilities = accepted.login.capabilities;

@@ -1,4 +1,4 @@
-//! The relay follows every shape of response: byte by byte as whole, to its exact end.
+//! Tests that the tracker finds the exact end of every kind of response, however it is chunked.
 
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -85,7 +85,7 @@ impl Writer {
     }
 }
 
-/// Feeds `bytes` in steps and gives the forwarded length and the end.
+/// Feeds `bytes` in chunks of `step`, and returns the forwarded length and the summary.
 fn follow(
     bytes: &[u8],
     request: Request,
@@ -182,8 +182,8 @@ fn a_row_led_by_fe_is_no_end() {
     for capabilities in [NEW, OLD] {
         for length in [PAYLOAD_MAX - 9, PAYLOAD_MAX - 8, PAYLOAD_MAX + 5, 2 * PAYLOAD_MAX - 9] {
             let mut writer = Writer::new(capabilities);
-            // The value's length needs 8 bytes from 16 MiB on; a shorter one is written so on purpose,
-            // and the second packet of the row begins like an EOF.
+            // From 16 MiB, the value has an 8-byte length, so the row starts with 0xfe. The value
+            // is filled with 0xfe so that the row's second packet also starts like an EOF packet.
             let mut value = vec![0xfe; length];
             value[0] = 1;
             let rows = vec![value.clone(), b"x".to_vec()];

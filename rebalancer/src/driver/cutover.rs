@@ -1,5 +1,6 @@
-//! Rows change their owners while statements on them wait. Whatever fails on the way, the hold ends: by the
-//! new owners in the catalog, by its release, or by proxies that have waited too long.
+//! The cutover: transfers ownership of rows while statements on them are held. The hold ends
+//! whatever fails: the catalog records the new owners, the driver releases it, or a proxy times
+//! out.
 
 use super::{sequence, transfer::TransferRun};
 use crate::{MoveError, fault::point, state::Direction, turn::Turn};
@@ -11,17 +12,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// So much before proxies take a hold back, it is released here.
+/// The driver releases a hold this long before the proxies would time out.
 const MARGIN: Duration = Duration::from_millis(100);
-/// Between two looks at proxies and undecided transactions.
+/// Polling interval for proxy acknowledgements and in-doubt transactions.
 const LOOK_PAUSE: Duration = Duration::from_millis(3);
 
 impl TransferRun {
-    /// One attempt.
+    /// Makes one cutover attempt.
     ///
     /// # Errors
-    /// Why it was given up; nothing has changed then, or the next look at the catalog and the servers
-    /// says how far it has come.
+    /// The reason for aborting. Either nothing changed, or the next read of the catalog and the
+    /// servers shows how far the cutover got.
     pub(super) async fn cut_over(
         &mut self,
         one: &Transfer,
@@ -38,7 +39,7 @@ impl TransferRun {
         let hold = Change::SetMove { id: self.id, from: (one.state, one.since), to: Some(held) };
         let since = match self.driver.change(hold).await {
             Ok(Some(applied)) => applied.epoch,
-            Ok(None) => return Err("somebody else has moved it on".into()),
+            Ok(None) => return Err("the move's state was changed concurrently".into()),
             Err(error) => return Err(text(error)),
         };
         laps.held = begun.elapsed();
@@ -50,7 +51,7 @@ impl TransferRun {
             Ok(Ok(())) => (moved, None),
             Ok(Err(why)) => (held.released(), Some(why)),
             Err(_) => {
-                let why = format!("it was not done within {} ms ({laps})", hold_max.as_millis());
+                let why = format!("cutover timed out after {} ms ({laps})", hold_max.as_millis());
                 (held.released(), Some(why))
             }
         };
@@ -60,17 +61,20 @@ impl TransferRun {
             (Ok(Some(_)), None) => {
                 self.pause = Some(begun.elapsed());
                 point("cutover.switched").await.map_err(text)?;
-                tracing::info!(transfer = %self.id, pause = ?begun.elapsed(), %laps, "rows have changed their owners");
+                tracing::info!(transfer = %self.id, pause = ?begun.elapsed(), %laps, "cutover completed");
                 Ok(())
             }
             (Ok(Some(_)), Some(why)) => Err(why),
-            (Ok(None), why) => Err(why.unwrap_or_else(|| "the hold was taken back".into())),
+            (Ok(None), why) => {
+                Err(why
+                    .unwrap_or_else(|| "the hold was released before the cutover completed".into()))
+            }
             (Err(error), _) => Err(text(error)),
         }
     }
 
-    /// Everything between the hold and the catalog's new owners. When it is over, nothing can reach the
-    /// old owners any more, the new ones have all rows, and say so.
+    /// Runs the steps between the hold and the catalog update. On success, no statement can reach
+    /// the old owners, and the new owners have all rows and have recorded the cutover.
     async fn while_held(
         &mut self,
         direction: Direction,
@@ -85,7 +89,7 @@ impl TransferRun {
         laps.acknowledged = Some(lap.elapsed());
         point("cutover.acknowledged").await.map_err(text)?;
         lap = Instant::now();
-        // Only now no more of them can come. An owner that sends nothing to anybody keeps all of its rows.
+        // No new in-doubt transaction can appear now. An owner that sends no rows keeps them all.
         let mut seen = BTreeSet::new();
         let senders = self.pairs.iter().zip(turns.iter_mut()).filter(|(pair, _)| {
             seen.insert(match direction {
@@ -110,7 +114,7 @@ impl TransferRun {
     }
 }
 
-/// Waits until what was undecided on a shard is decided.
+/// Waits until the transactions that are currently in doubt on a shard are resolved.
 async fn settle(turn: &mut Turn) -> Result<(), MoveError> {
     let undecided = turn.undecided().await?;
     while !undecided.is_empty() && !undecided.is_disjoint(&turn.undecided().await?) {
@@ -123,7 +127,7 @@ fn text(error: impl fmt::Display) -> String {
     error.to_string()
 }
 
-/// Where the time of a hold went; None is what was not reached.
+/// The duration of each cutover phase; `None` if the phase did not complete.
 #[derive(Debug, Default)]
 struct Laps {
     held: Duration,

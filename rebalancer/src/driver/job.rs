@@ -1,4 +1,4 @@
-//! One job: a task for each of its moves, and its phase in the catalog.
+//! Runs one job: spawns a task for each move, and updates the job's phase in the catalog.
 
 use super::{Driver, replicas::Replicas, transfer::TransferRun};
 use crate::{Clients, Load, Pace, fault::point, pace, workflow};
@@ -10,35 +10,35 @@ use shardline_model::{
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 
-/// Between two looks at the moves of a job.
+/// Polling interval for the moves of a job.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Between two looks at what clients feel, which proxies tell every second.
+/// Polling interval for client latency, which proxies report every second.
 const HEAR_PAUSE: Duration = Duration::from_secs(1);
 
-/// Tells the copies of a job what clients feel and how far replicas are behind, as long as it runs.
+/// Feeds client latency and replica lag to a job's throttle until the task is aborted.
 async fn hear(driver: Arc<Driver>, job: JobId, pace: Arc<Pace>) {
     let mut replicas = Replicas::default();
     let mut ticks = tokio::time::interval(HEAR_PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        // Nobody knows more while there is no leader.
+        // No load reports are available while the catalog has no leader.
         let Ok(status) = driver.meta.cluster_status().await else { continue };
         let clients = Clients::of(status.leases.iter().filter_map(|lease| lease.load));
         pace.set_load(Load { replica_lag_ms: replicas.lag_ms(&driver, job).await, clients });
     }
 }
 
-/// One job in the hands of this process.
+/// A job that this process is running.
 pub(super) struct JobRun {
     driver: Arc<Driver>,
     id: JobId,
     me: Incarnation,
     moves: BTreeMap<MoveId, Task>,
-    /// All its copies keep to it together.
+    /// The throttle shared by all copies of the job.
     pace: Arc<Pace>,
-    /// Tells it what clients feel.
+    /// The task that feeds load reports to `pace`.
     hears: JoinHandle<()>,
 }
 
@@ -49,7 +49,7 @@ impl Drop for JobRun {
     }
 }
 
-/// A move's task; it ends with this.
+/// A move's task, aborted on drop.
 struct Task(JoinHandle<Result<(), String>>);
 
 impl Drop for Task {
@@ -66,7 +66,7 @@ impl JobRun {
         Self { driver, id, me, moves: BTreeMap::new(), pace, hears }
     }
 
-    /// Until the job is over, has failed, or is somebody else's.
+    /// Runs until the job ends, fails, or gets another owner.
     pub(super) async fn run(mut self) {
         if point("job.adopted").await.is_err() {
             return;
@@ -90,14 +90,13 @@ impl JobRun {
         }
     }
 
-    /// The job, while it is this process's and its lease lasts.
+    /// Returns the job, if this process still owns it and its lease is valid.
     fn mine(&self) -> Option<Arc<Job>> {
         let job = self.driver.meta.catalog().jobs.get(&self.id).cloned()?;
         let serves = (self.driver.incarnation)() == Some(self.me);
         (serves && job.state.owner == Some(self.me)).then_some(job)
     }
 
-    /// A task for each move that is there.
     fn begin_moves(&mut self) {
         let catalog = self.driver.meta.catalog();
         for one in catalog.transfers_of(self.id) {
@@ -110,7 +109,7 @@ impl JobRun {
         }
     }
 
-    /// Why a move cannot go on, if one cannot.
+    /// Reaps one finished move task, and returns its error if it failed.
     async fn failed(&mut self) -> Option<String> {
         let ended = self.moves.iter().find(|(_, task)| task.0.is_finished()).map(|(id, _)| *id)?;
         let mut task = self.moves.remove(&ended)?;
@@ -118,11 +117,11 @@ impl JobRun {
         match (&mut task.0).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(format!("move {ended}: {error}")),
-            Err(error) => Some(format!("move {ended}: its driver has ended: {error}")),
+            Err(error) => Some(format!("move {ended}: driver task ended unexpectedly: {error}")),
         }
     }
 
-    /// Writes the phase into the catalog, where it has changed; true when it was written.
+    /// Updates the job's phase in the catalog if it changed. Returns whether it was written.
     async fn tell(&self, job: &Job, failed: Option<String>) -> bool {
         let catalog = self.driver.meta.catalog();
         let left = catalog.transfers_of(self.id).count();
@@ -136,10 +135,10 @@ impl JobRun {
             Some(mut error) => {
                 let cut = error.floor_char_boundary(JOB_TEXT_BYTES_MAX);
                 error.truncate(cut);
-                tracing::error!(job = %self.id, %error, "a job has failed");
+                tracing::error!(job = %self.id, %error, "job failed");
                 state = JobState { phase: JobPhase::Failed, last_error: Some(error), ..state };
             }
-            // Not every move has said yet what it does.
+            // Some moves have not published their status yet.
             None if left > 0 && steps.len() < left => {}
             None => {
                 state.phase = workflow::phase(job.state.wish, if left == 0 { &[] } else { &steps })
@@ -152,7 +151,7 @@ impl JobRun {
         match self.driver.change(change).await {
             Ok(done) => done.is_some(),
             Err(error) => {
-                tracing::warn!(job = %self.id, %error, "a job's phase cannot be written");
+                tracing::warn!(job = %self.id, %error, "failed to update the job's phase in the catalog");
                 false
             }
         }

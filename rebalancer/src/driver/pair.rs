@@ -1,4 +1,4 @@
-//! Two shards that rows go between, with their mover: what there is to see of it, and what it does by itself.
+//! A source and target shard with their mover: its observed state and its independent steps.
 
 use crate::{
     FlowState, MoveError, Mover, Side, Switches,
@@ -15,33 +15,32 @@ use shardline_model::{
 };
 use std::time::{Duration, Instant};
 
-/// One pair.
 pub(super) struct Pair {
     pub(super) source: ShardId,
     pub(super) target: ShardId,
     pub(super) mover: Mover,
-    /// The primaries that it was made for.
+    /// The source and target primaries that the mover was created for.
     primaries: [ServerAddress; 2],
     checked: bool,
     verified: bool,
-    /// What the servers say of switches, while nothing was done that changes it.
+    /// The cutover records read from the servers, cached until a step may change them.
     switches: Option<(Epoch, Switches)>,
-    /// Since when its change stream has been close.
+    /// Since when the change stream's lag has been within the cutover limit.
     close_since: Option<Instant>,
 }
 
-/// What all pairs of a transfer have in common.
+/// State shared by all pairs of a transfer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Around {
-    /// Every proxy acts by the state.
+    /// Every proxy has acknowledged the transfer's current state.
     pub(super) acknowledged: bool,
-    /// No attempt to change the owners is made now.
+    /// Cutover attempts are backing off.
     pub(super) backs_off: bool,
-    /// For so long only change streams that are behind have been waited for.
+    /// How long the transfer has been waiting only for change streams to catch up.
     pub(super) waited: Duration,
 }
 
-/// What there is to see when all rows stay where they are.
+/// Returns the view of a transfer in which no row changes shard.
 pub(super) fn nothing_to_carry(one: &Transfer, around: Around) -> View {
     let direction = match one.state {
         MoveState::Incoming | MoveState::Held | MoveState::Clearing => Direction::Forward,
@@ -67,7 +66,7 @@ impl Pair {
         Self { source, target, mover, primaries, checked, verified, switches, close_since }
     }
 
-    /// Whether both shards still have the primaries that it was made for.
+    /// Whether both shards still have the primaries that this pair was created for.
     pub(super) fn is_current(&self, catalog: &Catalog) -> bool {
         [self.source, self.target].iter().zip(&self.primaries).all(|(shard, address)| {
             catalog.shards.get(shard).is_some_and(|shard| shard.primary == *address)
@@ -79,7 +78,7 @@ impl Pair {
         self.close_since = None;
     }
 
-    /// Both sides are to be compared again.
+    /// Requests another verification.
     pub(super) fn forget_that_it_was_verified(&mut self) {
         self.verified = false;
     }
@@ -105,7 +104,7 @@ impl Pair {
 
     fn flow(&mut self, asked: Calm) -> Result<FlowView, MoveError> {
         let direction = match (self.mover.direction(), self.mover.state()) {
-            // Checking begins anew there.
+            // The source has another primary: start again from the check step.
             (_, Some(FlowState::Failed(MoveError::OtherServer { side: Side::Source, .. }))) => {
                 (self.checked, self.verified, self.close_since) = (false, false, None);
                 return Ok(FlowView::Stopped);
@@ -129,7 +128,7 @@ impl Pair {
         Ok(FlowView::Running { direction, copied: progress.copied, calm })
     }
 
-    /// What a pair does by itself. Comparing ends early when `other_wish` does.
+    /// Runs a step that needs no other pair. Verification stops when `other_wish` completes.
     pub(super) async fn perform(
         &mut self,
         step: Step,
@@ -153,17 +152,17 @@ impl Pair {
                 self.forget_what_was_seen();
                 self.mover.unrecord_switch(direction).await
             }
-            // The others are not so far.
+            // The other pairs have not reached this step yet.
             Step::Wait(_) | Step::Rest | Step::CutOver(_) | Step::Set(_) | Step::Clear(_) => Ok(()),
         }
     }
 
-    /// Looks at servers and tables: since every proxy knows of the transfer no definition changes any more.
+    /// Runs preflight checks. Schemas cannot change once every proxy has seen the transfer.
     async fn check(&mut self) -> Result<(), MoveError> {
         if self.mover.began_elsewhere().await? {
             tracing::warn!(
                 source = %self.source,
-                "a shard that rows come from has another primary: they are copied anew"
+                "the source shard's primary changed; restarting the copy"
             );
             self.mover.purge(Side::Target).await?;
             self.mover.forget().await?;
@@ -189,8 +188,9 @@ impl Pair {
         let verified = self.mover.verify().await?;
         if let Some(difference) = verified.differences.first() {
             let reason = format!(
-                "both sides differ in {} rows, the first is {difference}; cancel the job, see who writes \
-                 there around the proxies, and start it again",
+                "source and target differ in at least {} row(s), starting with {difference}; \
+                 cancel the job, find out what writes to these shards without going through a \
+                 proxy, then start it again",
                 verified.differences.len()
             );
             return Err(self.mover.step("be verified", reason));
@@ -199,7 +199,7 @@ impl Pair {
         Ok(())
     }
 
-    /// Takes away what one side holds and does not own.
+    /// Deletes the unowned rows on one side, and the move's state on both.
     pub(super) async fn clear(&mut self, side: Side) -> Result<(), MoveError> {
         self.mover.purge(side).await?;
         point("move.purged").await?;

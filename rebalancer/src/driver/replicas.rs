@@ -1,5 +1,5 @@
-//! How far the replicas of the shards that a job writes to are behind. A mark with the time is written on each
-//! primary, and looked for on its replicas a second later.
+//! Measures replica lag on the target shards of a job. A timestamp marker is written on each
+//! primary and read from its replicas 1 s later.
 
 use super::{Driver, names_on_targets};
 use crate::{
@@ -16,23 +16,23 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// Marks of all jobs are in one row of each server.
+/// The `move_id` of the marker row, which all jobs share on each server.
 const ID: &str = "replicas";
-const WHAT: &str = "a mark for replicas";
-/// Replicas that take longer to answer say nothing.
+const WHAT: &str = "measuring replica lag";
+/// Timeout for measuring one shard; a slower shard contributes no value.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Those of one job.
+/// Replica lag monitor of one job.
 #[derive(Default)]
 pub(super) struct Replicas {
     sessions: HashMap<ServerAddress, Session>,
-    /// The first and the last mark of each primary, in microseconds since 1970.
+    /// The first and latest marker written on each primary, in Unix microseconds.
     marks: HashMap<ServerAddress, (u64, u64)>,
 }
 
 impl Replicas {
-    /// How far the one is behind that is farthest, in milliseconds; None where there are none, or none answers.
-    /// To be asked once a second: that is how exact it is.
+    /// Returns the highest replica lag in milliseconds, or `None` if no replica responds. Call it
+    /// once per second; that is also its resolution.
     pub(super) async fn lag_ms(&mut self, driver: &Driver, job: JobId) -> Option<u64> {
         let catalog = driver.meta.catalog();
         let transfers = catalog.transfers_of(job);
@@ -46,7 +46,7 @@ impl Replicas {
             let looked = self.look(driver, &shard.primary, &shard.replicas);
             match tokio::time::timeout(ANSWER_MAX, looked).await {
                 Ok(lag) => worst = worst.max(lag),
-                // What was asked last may still be answered.
+                // The response to the timed-out query may still arrive.
                 Err(_) => self.sessions.clear(),
             }
         }
@@ -67,7 +67,7 @@ impl Replicas {
             for replica in replicas {
                 let answer = self.ask(driver, replica, READING, &names.read_mark(0)).await;
                 let Ok(seen) = answer else { continue };
-                // One that has none yet may be behind since the first.
+                // A replica without a marker may have been lagging since the first one.
                 let seen = seen.and_then(|text| text.parse().ok()).unwrap_or(first).max(first);
                 worst = worst.max(Some(last.saturating_sub(seen) / 1_000));
             }
@@ -80,7 +80,7 @@ impl Replicas {
         worst
     }
 
-    /// A statement on a connection that is kept while it lives; the first value of its answer.
+    /// Runs a statement on a cached connection, and returns the first value of its result.
     async fn ask(
         &mut self,
         driver: &Driver,

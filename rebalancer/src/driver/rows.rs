@@ -1,4 +1,4 @@
-//! What the catalog says of the rows of a transfer, for its movers.
+//! Builds the movers of a transfer from the catalog.
 
 use super::{Driver, pair::Pair};
 use crate::{MoveSpec, Mover, Pace, Rows, Settings, TableSpec};
@@ -10,10 +10,10 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// The pairs of shards that rows go between; none when all stay where they are.
+/// Returns the pairs of shards that exchange rows; empty if no row changes shard.
 ///
 /// # Errors
-/// Something of it is gone.
+/// A table, shard or colocation group of the transfer is missing from the catalog.
 pub(super) fn pairs(
     driver: &Driver,
     catalog: &Catalog,
@@ -29,7 +29,7 @@ pub(super) fn pairs(
     }
 }
 
-/// By which names the shards that rows go to know a transfer.
+/// Returns each target shard of a transfer with the move id under which it stores its state.
 pub fn names_on_targets(catalog: &Catalog, id: MoveId) -> Vec<(ShardId, String)> {
     let units = catalog.moves.get(&id).map(|one| (one.to, id.to_string()));
     let table = catalog.reshards.get(&id).map(|one| one.pairs()).unwrap_or_default();
@@ -37,7 +37,7 @@ pub fn names_on_targets(catalog: &Catalog, id: MoveId) -> Vec<(ShardId, String)>
     units.into_iter().chain(pairs).collect()
 }
 
-/// The name of what goes between two shards of a table that is spread anew.
+/// Returns the move id for one pair of shards of a reshard.
 fn pair_name(id: MoveId, source: ShardId, target: ShardId) -> String {
     format!("{id}.{source}.{target}")
 }
@@ -50,9 +50,10 @@ struct Maker<'a> {
 }
 
 impl Maker<'_> {
-    /// Units of a colocation group, in all its tables.
+    /// Builds the pair that moves units of a colocation group, in all of its tables.
     fn of_units(&self, one: &UnitMove) -> Result<Pair, String> {
-        let group = self.catalog.groups.get(&one.group).ok_or("its colocation group is gone")?;
+        let group =
+            self.catalog.groups.get(&one.group).ok_or("its colocation group was dropped")?;
         let tables = self.catalog.databases.values().flat_map(|database| database.tables.values());
         let tables = tables.filter_map(|table| {
             let sharding = table.sharding().filter(|sharding| sharding.group == one.group)?;
@@ -72,11 +73,12 @@ impl Maker<'_> {
         self.pair([source, target], spec, self.driver.settings.clone())
     }
 
-    /// All rows of a table, from each of its owners to each of the others.
+    /// Builds the pairs that reshard a table, from each old owner to each other new owner.
     fn of_table(&self, one: &Reshard) -> Result<Vec<Pair>, String> {
-        let table = self.catalog.table_by_id(one.table).ok_or("its table is gone")?;
-        let owner =
-            |kind| RowOwner::of(kind, table, self.catalog).ok_or("its colocation group is gone");
+        let table = self.catalog.table_by_id(one.table).ok_or("the table no longer exists")?;
+        let owner = |kind| {
+            RowOwner::of(kind, table, self.catalog).ok_or("its colocation group was dropped")
+        };
         let (from, to) = (owner(&one.from)?, owner(&one.to)?);
         let all = one.pairs();
         let settings = of_many(&self.driver.settings, all.len());
@@ -110,7 +112,7 @@ impl Maker<'_> {
     }
 
     fn shard(&self, id: ShardId) -> Result<&Shard, &'static str> {
-        self.catalog.shards.get(&id).map(AsRef::as_ref).ok_or("one of its shards is gone")
+        self.catalog.shards.get(&id).map(AsRef::as_ref).ok_or("one of its shards was removed")
     }
 }
 
@@ -118,7 +120,7 @@ fn table_spec(table: &Table, key_columns: Vec<String>) -> TableSpec {
     TableSpec { database: table.database.clone(), table: table.name.clone(), key_columns }
 }
 
-/// Many pairs do less each, so that all together are no more than a few.
+/// Divides the concurrency settings among `pairs`, aiming at the total of two pairs.
 fn of_many(whole: &Settings, pairs: usize) -> Settings {
     let part = |all: usize| (all * 2 / pairs.max(2)).max(1);
     Settings {

@@ -1,5 +1,5 @@
-//! Generated ids of a table that was single: its server has given them, and from its new owners on the
-//! cluster's sequence does.
+//! Hands AUTO_INCREMENT generation over from the server to the cluster's sequence when a single
+//! table is resharded.
 
 use super::Driver;
 use crate::{
@@ -13,11 +13,11 @@ use shardline_model::{
     id::MoveId,
 };
 
-/// Lets the cluster's sequence of a resharded table start above every id that its server
-/// has generated, including those of deleted rows.
+/// Advances the cluster's sequence for a resharded table past every id that its server has
+/// generated, including those of deleted rows.
 ///
 /// # Errors
-/// Why that cannot be done.
+/// The server's counter cannot be read, or the sequence cannot be advanced.
 pub(super) async fn advance(
     driver: &Driver,
     catalog: &Catalog,
@@ -34,28 +34,31 @@ pub(super) async fn advance(
     else {
         return Ok(());
     };
-    let table = catalog.table_by_id(one.table).ok_or("its table is gone")?;
+    let table = catalog.table_by_id(one.table).ok_or("the table no longer exists")?;
     let Some(column) = table.auto_increment.and_then(|index| table.columns.get(index)) else {
         return Ok(());
     };
-    let shard = catalog.shards.get(shard).ok_or("its shard is gone")?;
+    let shard = catalog.shards.get(shard).ok_or("the table's shard no longer exists")?;
     let name = format!("{}.{}", quoted(&table.database), quoted(&table.name));
     let endpoint = driver.endpoint(&shard.primary);
     let asked = async {
         let mut session = Session::open(Side::Source, &endpoint, READING).await?;
         let sql = format!("SELECT MAX({}) FROM {name}", quoted(&column.name));
-        let highest = session.one("the highest id of a table", &sql).await?.text(0);
+        let highest = session.one("reading the table's highest id", &sql).await?.text(0);
         // MySQL caches the counter that information_schema shows.
         let sql = format!("SHOW CREATE TABLE {name}");
-        let definition = session.one("the AUTO_INCREMENT value of a table", &sql).await?.text(1);
+        let definition =
+            session.one("reading the table's AUTO_INCREMENT value", &sql).await?.text(1);
         Ok::<_, crate::MoveError>((highest, definition.as_deref().and_then(counter)))
     };
     let (highest, counter) = asked.await.map_err(|error| error.to_string())?;
     let highest = match highest {
-        // No row yet.
+        // The table is empty.
         None => 0,
         Some(text) => text.parse::<i128>().map_err(|_| {
-            format!("the highest id of its table is {text}, which is no whole number")
+            format!(
+                "the highest value in the table's AUTO_INCREMENT column is not an integer: {text}"
+            )
         })?,
     };
     let next = u64::try_from(highest.max(0)).unwrap_or(u64::MAX).saturating_add(1);

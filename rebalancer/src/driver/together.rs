@@ -1,19 +1,19 @@
-//! What pairs of shards do next, put together: some things each does by itself, and the owners change for
-//! all at once, when all can. Pure.
+//! Combines the next steps of a transfer's shard pairs. Some steps run independently per pair; the
+//! cutover runs for all pairs at once, when all are ready. No I/O.
 
 use crate::workflow::Step;
 use shardline_model::moves::MoveState;
 
-/// What is to be done.
+/// The combined next action of all pairs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Together {
-    /// Each pair whose step is its own does that; the others wait.
+    /// Each pair with an independent step runs it; the others wait.
     Apart,
-    /// One thing for all.
+    /// One step for the whole transfer.
     All(Step),
 }
 
-/// Whether a pair does it without the others.
+/// Whether a pair runs `step` independently of the others.
 fn is_own(step: Step) -> bool {
     match step {
         Step::Check | Step::Start(_) | Step::Stop | Step::Verify | Step::Unrecord(_) => true,
@@ -36,7 +36,7 @@ fn is_waiting(step: Step) -> bool {
     }
 }
 
-/// Puts the steps of all pairs of a table together, of which there is one at least.
+/// Combines the steps of all pairs. `steps` must not be empty.
 pub(super) fn of(state: MoveState, steps: &[Step]) -> Together {
     if steps.iter().any(|step| is_own(*step)) {
         return Together::Apart;
@@ -48,12 +48,12 @@ pub(super) fn of(state: MoveState, steps: &[Step]) -> Together {
     if steps.iter().all(|step| *step == first) {
         return Together::All(first);
     }
-    // A hold that was left: not all pairs have noted the switch, so it was not made.
+    // An abandoned hold: not every pair recorded the cutover, so it did not happen.
     if state.holds() { Together::All(Step::Set(Some(state.released()))) } else { Together::Apart }
 }
 
 impl Together {
-    /// What people are told: of different steps the one that comes first.
+    /// Returns the step to display: the common one, or else the first independent one.
     pub(super) fn shown(self, steps: &[Step]) -> Step {
         match self {
             Together::All(step) => step,

@@ -1,6 +1,6 @@
-//! One transfer, which is a move of units or a table that is spread anew: one mover for each pair of shards
-//! that rows go between, all in step. What is to be done is decided for each pair by
-//! [`crate::workflow`], and put together here; the owners of all rows change in one epoch.
+//! Runs one transfer (a move of units, or a reshard) with one mover per pair of shards.
+//! [`crate::workflow`] selects each pair's next step, and this module combines the steps. All rows
+//! are cut over in a single epoch.
 
 use super::{
     Driver, MoveStatus,
@@ -27,18 +27,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks at a transfer that waits.
+/// Polling interval of a waiting transfer.
 const PAUSE: Duration = Duration::from_millis(50);
-/// After an attempt that was given up, the first pause; each one doubles it up to the longest.
+/// Initial backoff after an aborted cutover; it doubles up to `BACK_OFF_MAX`.
 const BACK_OFF: Duration = Duration::from_millis(500);
 const BACK_OFF_MAX: Duration = Duration::from_secs(30);
-/// A change stream that is behind for so long is told of, and again after twice that.
+/// Change stream lag is logged after this wait, and again each time the wait doubles.
 const TELLS_AFTER: Duration = Duration::from_secs(10);
-/// Errors of servers in a row that are borne, and the pause after each.
+/// Maximum number of consecutive retryable errors, and the delay after each.
 const ERRORS_MAX: u32 = 60;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 
-/// One transfer in the hands of this process.
+/// A transfer that this process is running.
 pub(super) struct TransferRun {
     pub(super) driver: Arc<Driver>,
     job: JobId,
@@ -47,11 +47,11 @@ pub(super) struct TransferRun {
     pace: Arc<Pace>,
     pub(super) pairs: Vec<Pair>,
     acknowledged: Option<Epoch>,
-    /// Before this no attempt to change the owners is made.
+    /// Earliest time of the next cutover attempt.
     not_before: Instant,
-    /// Since when only change streams that are behind are waited for.
+    /// Since when the transfer has been waiting only for change streams to catch up.
     waits_since: Option<Instant>,
-    /// After so long a wait it is told again.
+    /// The wait after which the lag is logged next.
     tells_after: Duration,
     attempts: u32,
     pub(super) pause: Option<Duration>,
@@ -60,10 +60,10 @@ pub(super) struct TransferRun {
 }
 
 impl TransferRun {
-    /// Until the transfer is gone from the catalog.
+    /// Runs the transfer until it is removed from the catalog.
     ///
     /// # Errors
-    /// What no further attempt can help with.
+    /// An error is not retryable, or the retries are exhausted.
     pub(super) async fn drive(
         driver: Arc<Driver>,
         (job, id): (JobId, MoveId),
@@ -114,21 +114,21 @@ impl TransferRun {
         Ok(())
     }
 
-    /// The transfer and what is wanted of it, while it is there.
+    /// Returns the transfer and its job's desired state, if both still exist.
     fn found(&self) -> Option<(Transfer, Wish)> {
         let catalog = self.driver.meta.catalog();
         let one = catalog.transfer(self.id)?;
         Some((one, catalog.jobs.get(&self.job)?.state.wish))
     }
 
-    /// Servers that are primaries no more are left, and those that are now get movers of their own. What was
-    /// written on the one is on the other; a change stream finds out that its sender is another.
+    /// Recreates the movers after a shard's primary changes. The new primary has everything written
+    /// on the old one; a change stream detects that its sender changed.
     async fn follow_primaries(&mut self) -> Result<(), String> {
         let catalog = self.driver.meta.catalog();
         if self.pairs.iter().all(|pair| pair.is_current(&catalog)) {
             return Ok(());
         }
-        tracing::info!(transfer = %self.id, "a shard of a transfer has another primary");
+        tracing::info!(transfer = %self.id, "a shard's primary changed; recreating the transfer's movers");
         for pair in &mut self.pairs {
             pair.mover.stop().await;
         }
@@ -136,13 +136,13 @@ impl TransferRun {
         Ok(())
     }
 
-    /// What cannot be tried again ends the job; the rest is tried for a while.
+    /// Waits before a retry, or fails the job if the error is permanent or persists.
     async fn bear(&mut self, error: MoveError) -> Result<(), String> {
         self.errors += 1;
         if !error.is_retryable() || self.errors > ERRORS_MAX {
             return Err(error.to_string());
         }
-        tracing::warn!(transfer = %self.id, %error, "a step of a transfer is tried again");
+        tracing::warn!(transfer = %self.id, %error, "transfer step failed; retrying");
         self.last_error = Some(error.to_string());
         tokio::time::sleep(ERROR_PAUSE).await;
         Ok(())
@@ -164,7 +164,7 @@ impl TransferRun {
         self.driver.status.lock().insert(self.id, status);
     }
 
-    /// What each pair needs next, and what that is for all.
+    /// Returns each pair's next step and their combination.
     async fn look(
         &mut self,
         one: &Transfer,
@@ -192,7 +192,7 @@ impl TransferRun {
         Ok((steps, together))
     }
 
-    /// Notes whether nothing but change streams is waited for, and tells of long waits.
+    /// Tracks how long the transfer has waited only for change streams, and logs long waits.
     fn wait_for_streams(&mut self, waits: bool) {
         self.waits_since = waits.then(|| self.waits_since.unwrap_or_else(Instant::now));
         let waited = self.waits_since.map(|since| since.elapsed()).unwrap_or_default();
@@ -201,7 +201,7 @@ impl TransferRun {
         } else if waited >= self.tells_after {
             self.tells_after *= 2;
             let lag_ms = self.pairs.iter().filter_map(|pair| pair.mover.progress().lag_ms).max();
-            tracing::info!(transfer = %self.id, lag_ms, ?waited, "change streams are too far behind for a change of owners");
+            tracing::info!(transfer = %self.id, lag_ms, ?waited, "cutover is waiting for change streams to catch up");
         }
     }
 
@@ -221,13 +221,12 @@ impl TransferRun {
             Step::CutOver(direction) => self.attempt(one, direction).await,
             Step::Set(to) => self.set(one, to).await,
             Step::Clear(side) => self.clear(one, side).await?,
-            // They are done apart.
+            // These run independently per pair.
             Step::Check | Step::Start(_) | Step::Stop | Step::Verify | Step::Unrecord(_) => {}
         }
         Ok(())
     }
 
-    /// What pairs do by themselves, all at once.
     async fn apart(&mut self, wish: Wish, steps: &[Step]) -> Result<(), MoveError> {
         let (driver, id, job) = (&self.driver, self.id, self.job);
         let other_wish = || async move {
@@ -263,29 +262,29 @@ impl TransferRun {
                 self.attempts += 1;
                 let longer = BACK_OFF * 2_u32.saturating_pow(self.attempts.min(8) - 1);
                 self.not_before = Instant::now() + longer.min(BACK_OFF_MAX);
-                tracing::info!(transfer = %self.id, reason, "a change of owners is tried again later");
+                tracing::info!(transfer = %self.id, reason, "cutover aborted; will retry");
                 self.last_error = Some(reason);
             }
         }
     }
 
-    /// Waits, or until the catalog says something new.
+    /// Sleeps for `pause` or until the catalog changes.
     async fn rest(&self, pause: Duration) {
         let mut epochs = self.driver.meta.subscribe();
         let _ = tokio::time::timeout(pause, epochs.changed()).await;
     }
 
-    /// A change that somebody else makes impossible is no failure: the next look says what is.
+    /// Updates the move's state. Losing the race is not an error: the next poll reads the result.
     async fn set(&self, one: &Transfer, to: Option<MoveState>) {
         let change = Change::SetMove { id: self.id, from: (one.state, one.since), to };
         if let Err(error) = self.driver.change(change).await {
-            tracing::warn!(transfer = %self.id, %error, "a step of a transfer is not in the catalog");
+            tracing::warn!(transfer = %self.id, %error, "failed to update the transfer's state in the catalog");
             self.rest(ERROR_PAUSE).await;
         }
     }
 
-    /// Takes away what the shards hold and do not own. Nobody may read by a snapshot of an owner from
-    /// before it was one any more.
+    /// Purges unowned rows. First waits for open transactions on the owners, whose snapshots may
+    /// predate the cutover.
     async fn clear(&mut self, one: &Transfer, side: Side) -> Result<(), MoveError> {
         if one.owned_since > Epoch(0) {
             let mut seen = BTreeSet::new();
@@ -303,8 +302,8 @@ impl TransferRun {
     }
 }
 
-/// The catalog that has the transfer, as soon as no schema change that began before it can still change its
-/// tables; None when it is gone.
+/// Waits until no schema change that started before the transfer can still alter its tables.
+/// Returns the catalog, or `None` if the transfer was removed.
 async fn begun(driver: &Driver, id: MoveId) -> Option<Arc<Catalog>> {
     loop {
         let catalog = driver.meta.catalog();
@@ -312,7 +311,7 @@ async fn begun(driver: &Driver, id: MoveId) -> Option<Arc<Catalog>> {
         if one.state != MoveState::Incoming {
             return Some(catalog);
         }
-        // While it is waited for, nothing here keeps an old catalog.
+        // Do not keep an old catalog alive while waiting.
         drop(catalog);
         if driver.is_acknowledged(one.since).await {
             let catalog = driver.meta.catalog();
@@ -322,7 +321,7 @@ async fn begun(driver: &Driver, id: MoveId) -> Option<Arc<Catalog>> {
     }
 }
 
-/// Adds a pair's progress to that of the others: how far all are is how far the last is.
+/// Adds a pair's progress to the total: counts are summed, ETA and lag take the maximum.
 fn add(all: &mut Progress, one: Progress) {
     all.rows_copied += one.rows_copied;
     all.bytes_copied += one.bytes_copied;

@@ -1,15 +1,15 @@
-//! Evens pieces out over shards by their weight, with little movement: who has too much gives, who has too
-//! little takes, and everything else stays.
+//! Balances key space segments across shards by weight, with little movement: overloaded shards
+//! give segments to underloaded ones, and everything else stays.
 
 use super::sizes::Piece;
 use shardline_model::id::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// This part of a share is not worth a move.
+/// An imbalance of up to 1/`NEAR` of a shard's share is not worth a move.
 const NEAR: u64 = 20;
 
-/// The new owners of the pieces, in their order. Shards that are not among `shards` give everything away.
-/// Afterwards nobody is farther from the even share than the heaviest piece weighs.
+/// Returns the new owner of each segment. Shards that are not in `shards` are drained. Each shard
+/// ends up within the weight of the heaviest segment of the even share.
 pub(super) fn even(
     pieces: &[Piece],
     shards: &BTreeSet<ShardId>,
@@ -23,12 +23,12 @@ pub(super) fn even(
     if is_even_enough(pieces, &has, share, &weigh) {
         return owners;
     }
-    // From the end on, so that what stays of a shard's intervals stays in a row.
+    // Iterate in reverse, so that the intervals a shard keeps stay contiguous.
     for (place, piece) in pieces.iter().enumerate().rev() {
         let weight = weigh(piece);
         match has.get_mut(&piece.owner) {
             None => homeless.push(place),
-            // A piece goes when that brings its owner nearer to the share.
+            // Move a segment if that brings its owner closer to the even share.
             Some(sum) if sum.saturating_sub(share) > weight / 2 && weight > 0 => {
                 *sum -= weight;
                 homeless.push(place);
@@ -40,7 +40,7 @@ pub(super) fn even(
     owners
 }
 
-/// Whether nothing is where it may not be, and no shard is so far from the share that moving pays.
+/// Whether every segment is on an allowed shard and no imbalance is worth a move.
 fn is_even_enough(
     pieces: &[Piece],
     has: &BTreeMap<ShardId, u64>,
@@ -53,7 +53,7 @@ fn is_even_enough(
         && has.values().all(|sum| sum.abs_diff(share) <= near)
 }
 
-/// The new owners when one shard gives everything to the others, and nothing else moves.
+/// Returns the new owners when `shard` is drained to `others` and nothing else moves.
 pub(super) fn drained(
     pieces: &[Piece],
     shard: ShardId,
@@ -82,7 +82,7 @@ fn weights(
     has
 }
 
-/// Gives each homeless piece to somebody: in rows, as long as one has less than its share.
+/// Assigns the `homeless` segments in contiguous runs, filling each shard up to its share.
 fn settle(
     pieces: &[Piece],
     owners: &mut [ShardId],
@@ -99,11 +99,11 @@ fn settle(
         let weight = weigh(&pieces[place]);
         let room = |shard: &ShardId| has.get(shard).is_some_and(|sum| sum + weight / 2 <= level);
         if !taker.as_ref().is_some_and(room) {
-            // Among equals one that gives nothing itself.
+            // On a tie, prefer a shard that gives nothing away.
             let order = |(shard, sum): &(&ShardId, &u64)| (**sum, gave.contains(shard), **shard);
             taker = has.iter().min_by_key(order).map(|(shard, _)| *shard);
         }
-        // Where nobody is low enough, it stays with an owner that may keep it.
+        // If no shard has room, leave the segment with its owner if that is allowed.
         let owner = pieces[place].owner;
         if !taker.as_ref().is_some_and(room) && has.get(&owner).is_some_and(|sum| *sum <= level) {
             taker = Some(owner);
@@ -116,7 +116,7 @@ fn settle(
     }
 }
 
-/// How high all would stand that are not higher already, when `left` is poured over them.
+/// Water-filling: returns the level that the lightest shards reach when `left` is added.
 fn level(mut sums: Vec<u64>, left: u64) -> u64 {
     sums.sort_unstable();
     let mut poured = left;

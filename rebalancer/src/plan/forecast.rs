@@ -1,5 +1,5 @@
-//! What a plan would do to the load: transactions that were seen are sent where they would go by the
-//! placements that it leads to.
+//! Forecasts a plan's effect on load by routing sampled transactions with the placements that the
+//! plan would produce.
 
 use super::{PlanError, RebalancePlan};
 use serde::{Deserialize, Serialize};
@@ -12,79 +12,79 @@ use shardline_model::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Digests that are listed.
+/// Maximum number of digests in a forecast.
 const DIGESTS_MAX: usize = 10;
 
-/// A transaction that was seen.
+/// A sampled transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// When, in seconds since 1970: its minute.
+    /// The minute in which it was sampled, in Unix seconds.
     pub unix_s: u64,
-    /// How many it stands for.
+    /// Number of transactions that the sample represents.
     pub weight: f64,
-    /// It.
+    /// The statements and the keys that they accessed.
     pub transaction: SampledTransaction,
 }
 
-/// The load as it was, and as it would be.
+/// The load distribution before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Forecast {
-    /// Transactions that the samples stand for.
+    /// Number of transactions that the samples represent.
     pub transactions: u64,
-    /// Samples.
+    /// Number of samples.
     pub samples: u64,
-    /// The minute of the first one, in seconds since 1970.
+    /// The minute of the first sample, in Unix seconds.
     pub from_unix_s: u64,
-    /// That of the last one.
+    /// The minute of the last sample, in Unix seconds.
     pub until_unix_s: u64,
-    /// Where statements go now.
+    /// The distribution with the current placements.
     pub now: Spread,
-    /// Where they would go.
+    /// The distribution after the plan.
     pub then: Spread,
     /// The load of each shard.
     pub shards: Vec<ShardLoad>,
-    /// Statements that would go to more shards than now, those with the most calls first.
+    /// Statements that would access more shards, in descending order of calls.
     pub wider: Vec<WiderDigest>,
 }
 
-/// How far statements spread. All are parts of 1.
+/// How load is distributed across shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Spread {
-    /// Statements on one shard.
+    /// Fraction of statements that access only one shard.
     pub single_shard_statements: f64,
-    /// Transactions that change rows on several shards.
+    /// Fraction of transactions that write to more than one shard.
     pub distributed_transactions: f64,
-    /// The load of the busiest shard by that of the mean one.
+    /// Load of the busiest shard divided by the mean load.
     pub busiest_by_mean: f64,
 }
 
-/// The statements of a shard, as a part of those of all.
+/// A shard's fraction of all statements.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ShardLoad {
-    /// Its name.
+    /// Shard name.
     pub shard: String,
-    /// Now.
+    /// Fraction with the current placements.
     pub now: f64,
-    /// Then.
+    /// Fraction after the plan.
     pub then: f64,
 }
 
-/// A digest whose statements would go to more shards.
+/// A digest whose statements would access more shards.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WiderDigest {
-    /// What it is called by in statistics.
+    /// The digest's id in the statement statistics.
     pub digest: u64,
-    /// Calls that would.
+    /// Number of affected calls.
     pub calls: u64,
-    /// Shards of such a call now, in the mean.
+    /// Mean number of shards per affected call with the current placements.
     pub now: f64,
-    /// Then.
+    /// Mean number of shards per affected call after the plan.
     pub then: f64,
 }
 
 type Groups = BTreeMap<GroupId, (Placement, Vec<KeyType>)>;
 
-/// What is added up of the samples under one placement.
+/// Weighted totals of the samples under one set of placements.
 #[derive(Default)]
 struct Sum {
     statements: f64,
@@ -105,7 +105,7 @@ impl Sum {
         }
     }
 
-    /// The shards of each statement.
+    /// Adds a sample, and returns the shards that each of its statements accesses.
     fn add(&mut self, sample: &Sample, groups: &Groups) -> Vec<BTreeSet<ShardId>> {
         let of = |statement: &SampledStatement| statement.shards(groups);
         let all: Vec<BTreeSet<ShardId>> = sample.transaction.statements.iter().map(of).collect();
@@ -131,10 +131,10 @@ impl Sum {
 }
 
 impl RebalancePlan {
-    /// What the plan would do to the load that was seen.
+    /// Forecasts the plan's effect on the sampled load.
     ///
     /// # Errors
-    /// The plan does not fit the catalog.
+    /// The plan does not match the catalog.
     pub fn forecast(&self, catalog: &Catalog, samples: &[Sample]) -> Result<Forecast, PlanError> {
         let of = |(id, group): (
             &GroupId,

@@ -1,4 +1,4 @@
-//! What is wanted of a group's placement, and the placement that does it with the least movement.
+//! Rebalance goals, and the placement that meets each with the least data movement.
 
 use super::{
     PlanError, balance, even_slots,
@@ -16,72 +16,72 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-/// By what shards are to be even.
+/// The measure by which shards are balanced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Measure {
-    /// By the number of slots; other functions than hash by rows.
+    /// Slot count; range and list placements use the row count instead.
     #[default]
     Slots,
-    /// By rows.
+    /// Row count.
     Rows,
-    /// By bytes.
+    /// Size in bytes.
     Bytes,
-    /// By statements.
+    /// Number of statements.
     Load,
 }
 
-/// What is wanted.
+/// The goal of a rebalance, for one colocation group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// These shards have equally much, all others nothing.
+    /// Balance the data across some shards, and drain all others.
     Even {
-        /// The shards.
+        /// The shards that hold the data afterwards.
         onto: BTreeSet<ShardId>,
-        /// Of what.
+        /// The measure to balance by.
         by: Measure,
     },
-    /// One shard has nothing any more; what the others have stays there.
+    /// Move all data off one shard; data on other shards stays in place.
     Drain {
-        /// The one.
+        /// The shard to drain.
         shard: ShardId,
-        /// The others that may take something.
+        /// The shards that may receive its data.
         onto: BTreeSet<ShardId>,
     },
-    /// These units are on this shard.
+    /// Move specific units to a shard.
     Move {
-        /// What.
+        /// The units to move.
         units: Units,
-        /// Where.
+        /// The target shard.
         to: ShardId,
     },
-    /// A shard has one key value for itself, as far as the function lets it: of a hash placement its slot,
-    /// of a range the interval of this one key, of a list the value.
+    /// Move the smallest unit that contains one key to a shard: its slot (hash), a single-key
+    /// interval (range), or the value (list).
     Isolate {
-        /// The key.
+        /// The key to isolate.
         key: Key,
-        /// The shard.
+        /// The target shard.
         to: ShardId,
     },
-    /// The interval that has the key is cut there; from the key on it is on this shard.
+    /// Split an interval at a key, and move the upper part to a shard.
     Split {
         /// The first key of the upper part.
         at: Key,
         /// The upper part's shard.
         to: ShardId,
     },
-    /// The interval that has the key goes to the owner of the one below, and is one with it.
+    /// Merge an interval into the one below it, moving it to that interval's owner.
     Merge {
-        /// A key of the upper one.
+        /// Any key in the upper interval.
         at: Key,
     },
 }
 
 impl Goal {
-    /// The placement that it leads to.
+    /// Returns the placement that meets the goal.
     ///
     /// # Errors
-    /// It is not possible for this placement.
+    /// The goal is not possible for the current placement.
     pub fn placement(&self, sizes: &GroupSizes) -> Result<Placement, PlanError> {
         let mut placement = sizes.placement.clone();
         match self {
@@ -99,7 +99,7 @@ impl Goal {
             },
             Goal::Drain { shard, onto } => {
                 let owners = balance::drained(&sizes.pieces, *shard, onto, |piece| {
-                    // Even pieces without rows are to be spread.
+                    // Distribute empty segments too.
                     weight(piece, Measure::Slots).max(1)
                 });
                 give(&mut placement, sizes, &owners)?;
@@ -137,13 +137,12 @@ fn weight(piece: &Piece, by: Measure) -> u64 {
     }
 }
 
-/// Gives the pieces to their new owners.
 fn give(
     placement: &mut Placement,
     sizes: &GroupSizes,
     owners: &[ShardId],
 ) -> Result<(), PlanError> {
-    // All slots of one owner at once: each gift rebuilds the map.
+    // Assign all slots of an owner at once: each assignment rebuilds the map.
     let mut slots: BTreeMap<ShardId, Vec<std::ops::Range<u16>>> = BTreeMap::new();
     for (piece, owner) in sizes.pieces.iter().zip(owners) {
         match &piece.units {
@@ -160,7 +159,7 @@ fn give(
     Ok(())
 }
 
-/// Runs in order, those that touch as one.
+/// Sorts slot ranges and merges those that are adjacent or overlap.
 fn joined(mut runs: Vec<std::ops::Range<u16>>) -> Vec<std::ops::Range<u16>> {
     runs.sort_unstable_by_key(|run| run.start);
     let mut all: Vec<std::ops::Range<u16>> = Vec::new();
@@ -173,7 +172,7 @@ fn joined(mut runs: Vec<std::ops::Range<u16>>) -> Vec<std::ops::Range<u16>> {
     all
 }
 
-/// The least units that have the key.
+/// Returns the smallest units that contain `key`.
 fn alone(key: &Key, sizes: &GroupSizes) -> Result<Units, PlanError> {
     let types = &sizes.key_types;
     match &sizes.placement {
@@ -188,7 +187,7 @@ fn alone(key: &Key, sizes: &GroupSizes) -> Result<Units, PlanError> {
                 .zip(key.last())
                 .and_then(|(last_type, last)| next(last_type, last))
                 .ok_or(PlanError::OtherFunction {
-                    wanted: "isolating the largest key, or one of texts, bytes or times,",
+                    wanted: "isolating the maximum key value, or a string, binary or temporal key,",
                     function: "HASH or LIST",
                 })?;
             let mut end = key.clone();
@@ -200,7 +199,7 @@ fn alone(key: &Key, sizes: &GroupSizes) -> Result<Units, PlanError> {
     }
 }
 
-/// The value after this one, where a type has such.
+/// Returns the successor of a value, if its type has one.
 fn next(key_type: &KeyType, part: &KeyPart) -> Option<KeyPart> {
     let next = match part {
         KeyPart::Integer(value) => KeyPart::Integer(value.checked_add(1)?),
@@ -219,7 +218,7 @@ struct Around {
     below: Option<ShardId>,
 }
 
-/// The interval that has a key.
+/// Returns the interval that contains `key`.
 fn interval(sizes: &GroupSizes, key: &Key, wanted: &'static str) -> Result<Around, PlanError> {
     let Placement::Range(intervals) = &sizes.placement else {
         return Err(PlanError::OtherFunction { wanted, function: "RANGE" });

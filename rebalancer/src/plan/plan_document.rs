@@ -1,5 +1,5 @@
-//! A plan as people read it and programs keep it: moves with what they weigh, made for one state of the
-//! catalog. Nothing of it changes any more.
+//! The rebalance plan that is shown to operators and saved to files: moves with size estimates,
+//! valid for one state of the catalog. A plan is immutable.
 
 use super::{Forecast, Goal, GroupSizes, Move, PlanError, Weight, moves};
 use serde::{Deserialize, Serialize};
@@ -13,37 +13,37 @@ use shardline_model::{
 };
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Bytes a second that a copy is expected to make, if nothing limits it.
+/// Assumed unthrottled copy rate, in bytes per second.
 const BYTES_PER_SECOND: u64 = 20_000_000;
-/// Rows a second of the same.
+/// Assumed unthrottled copy rate, in rows per second.
 const ROWS_PER_SECOND: u64 = 40_000;
-/// Seconds that every plan takes: proxies acknowledge, streams begin, sides are compared.
+/// Fixed overhead of a plan: proxy acknowledgements, stream startup and verification.
 const SECONDS_AT_LEAST: u64 = 5;
-/// Runs or values of one move; more are several moves.
+/// Maximum number of slot ranges or values per move; larger moves are split.
 const PARTS_MAX: usize = 1_000;
-/// Values that are named one by one.
+/// Maximum number of values listed individually in a description.
 const KEYS_SHOWN_MAX: usize = 8;
 
-/// Moves that lead to what is wanted.
+/// The moves that achieve a rebalance goal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RebalancePlan {
-    /// What is wanted, in one line.
+    /// One-line description of the goal.
     pub goal: String,
-    /// The version of the catalog that it was made for.
+    /// The catalog epoch at which the plan was created.
     pub epoch: Epoch,
-    /// What that version said of placements, tables and shards, as a number: another one is another state.
+    /// Hash of the placements, tables and shards at that epoch, used to detect a stale plan.
     pub state: u64,
-    /// The moves.
+    /// The moves to execute.
     pub moves: Vec<PlannedMove>,
-    /// Rows of all moves.
+    /// Estimated total number of rows to move.
     pub rows: u64,
-    /// Their bytes.
+    /// Estimated total number of bytes to move.
     pub bytes: u64,
-    /// How long it will take, as far as one can tell beforehand.
+    /// Estimated duration, in minutes.
     pub minutes: f64,
-    /// What people should know before they start it.
+    /// Notes for the operator to read before starting the plan.
     pub notes: Vec<String>,
-    /// What it would do to the load of the last hours, where that was asked for.
+    /// The plan's effect on the load of the last few hours, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
 }
@@ -55,29 +55,29 @@ pub struct PlannedMove {
     pub group: GroupId,
     /// The group's tables, as `database.table`.
     pub tables: Vec<String>,
-    /// What goes.
+    /// The units to move.
     pub units: Units,
-    /// The same in words.
+    /// Human-readable description of `units`.
     pub what: String,
-    /// Its owner now.
+    /// The current owner.
     pub from: ShardId,
-    /// That one's name.
+    /// Name of the current owner.
     pub from_name: String,
-    /// Its owner afterwards.
+    /// The new owner.
     pub to: ShardId,
-    /// That one's name.
+    /// Name of the new owner.
     pub to_name: String,
-    /// Rows, about.
+    /// Estimated number of rows.
     pub rows: u64,
-    /// Bytes, about.
+    /// Estimated size, in bytes.
     pub bytes: u64,
 }
 
 impl RebalancePlan {
-    /// The plan for some groups.
+    /// Creates the plan for `groups`.
     ///
     /// # Errors
-    /// The goal is not possible for one of them.
+    /// A goal is not possible for its group.
     pub fn make(
         catalog: &Catalog,
         goal_text: String,
@@ -112,7 +112,7 @@ impl RebalancePlan {
         Ok(plan)
     }
 
-    /// The moves, for the catalog.
+    /// Converts the moves to the form that the catalog accepts.
     pub fn new_moves(&self) -> Vec<NewMove> {
         let new = |one: &PlannedMove| NewMove {
             group: one.group,
@@ -123,7 +123,7 @@ impl RebalancePlan {
         self.moves.iter().map(new).collect()
     }
 
-    /// Whether the catalog says the same as it did when the plan was made, as far as it matters.
+    /// Whether the parts of the catalog that the plan depends on are unchanged.
     pub fn is_current(&self, catalog: &Catalog) -> bool {
         self.state == state_of(catalog)
     }
@@ -148,7 +148,7 @@ fn planned(catalog: &Catalog, sizes: &GroupSizes, one: Move) -> PlannedMove {
     }
 }
 
-/// Units with their keys, as far as these are few.
+/// Describes units for display, listing their keys if there are few.
 pub fn described(units: &Units, types: &[KeyType]) -> String {
     let key = |key: &Key| {
         let parts = key.iter().zip(types).map(|(part, key_type)| shown(part, key_type));
@@ -177,7 +177,7 @@ fn shown(part: &KeyPart, key_type: &KeyType) -> String {
     }
 }
 
-/// The same move as several that are not too long each.
+/// Splits a move into moves of at most `PARTS_MAX` slot ranges or values.
 fn in_parts(one: Move) -> Vec<Move> {
     let (from, to) = (one.from, one.to);
     let move_of = |units| Move { units, from, to };
@@ -195,7 +195,7 @@ fn in_parts(one: Move) -> Vec<Move> {
     }
 }
 
-/// About how long so much takes to be copied.
+/// Estimates the duration of a copy, in minutes.
 pub fn minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
     let limit = max_mbps.map_or(BYTES_PER_SECOND, |limit| u64::from(limit) * 1_000_000);
     let by_bytes = bytes as f64 / limit.clamp(1, BYTES_PER_SECOND) as f64;
@@ -203,8 +203,8 @@ pub fn minutes(rows: u64, bytes: u64, max_mbps: Option<u32>) -> f64 {
     (by_bytes.max(by_rows) + SECONDS_AT_LEAST as f64) / 60.0
 }
 
-/// What moves depend on, as a number. Plan files store it, so a build that computes it differently
-/// refuses the plans of the previous one as stale.
+/// Hashes the catalog state that moves depend on. Plan files store the hash, so a build that
+/// computes it differently rejects the previous build's plans as stale.
 fn state_of(catalog: &Catalog) -> u64 {
     let mut hasher = DefaultHasher::new();
     for (id, shard) in &catalog.shards {

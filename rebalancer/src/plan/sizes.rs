@@ -1,5 +1,5 @@
-//! What is where, as it was measured: the pieces of a colocation group's key space, each with its owner and
-//! its weight. A piece moves as a whole; how fine they are is for whoever measures.
+//! Measured data sizes: the segments of a colocation group's key space, each with its owner and
+//! weight. A segment moves as a whole; the caller chooses the granularity.
 
 use super::Sample;
 use crate::key;
@@ -15,14 +15,14 @@ use std::{
     ops::AddAssign,
 };
 
-/// How heavy something is.
+/// The size and load of a part of a colocation group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Weight {
-    /// Rows of all tables of the group.
+    /// Number of rows in all tables of the group.
     pub rows: u64,
-    /// Their bytes.
+    /// Size of those rows, in bytes.
     pub bytes: u64,
-    /// Statements in some time, where it was measured.
+    /// Number of statements in the sampled period; 0 if load was not measured.
     pub load: u64,
 }
 
@@ -35,7 +35,7 @@ impl AddAssign for Weight {
 }
 
 impl Weight {
-    /// A part of it.
+    /// Scales the weight by `part / whole`.
     fn share(self, part: u64, whole: u64) -> Self {
         let of = |number: u64| {
             let share = u128::from(number) * u128::from(part) / u128::from(whole.max(1));
@@ -45,34 +45,34 @@ impl Weight {
     }
 }
 
-/// A part of the key space that one shard owns.
+/// A segment of the key space that one shard owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Which.
+    /// The units in the segment.
     pub units: Units,
-    /// Its owner.
+    /// The shard that owns the segment.
     pub owner: ShardId,
-    /// How heavy it is.
+    /// The segment's size and load.
     pub weight: Weight,
 }
 
-/// A colocation group as it was measured. The pieces do not overlap.
+/// The measured sizes of a colocation group. Its segments do not overlap.
 #[derive(Clone, Debug)]
 pub struct GroupSizes {
-    /// The group.
+    /// The colocation group's id.
     pub group: GroupId,
     /// Its tables, as `database.table`.
     pub tables: Vec<String>,
-    /// The types of its key.
+    /// The types of the shard key columns.
     pub key_types: Vec<KeyType>,
-    /// Who owns what.
+    /// The current placement.
     pub placement: Placement,
-    /// The pieces, in the order of their keys.
+    /// The segments, in key order.
     pub pieces: Vec<Piece>,
 }
 
 impl GroupSizes {
-    /// Counts statements that were seen with keys of the pieces.
+    /// Sets each segment's load from the sampled statements that accessed its keys.
     pub fn add_load(&mut self, samples: &[Sample]) {
         let mut load = vec![0.0_f64; self.pieces.len()];
         let mut of_slot: HashMap<u16, usize> = HashMap::new();
@@ -91,7 +91,7 @@ impl GroupSizes {
                     SampledKeys::Keys(keys) => {
                         keys.iter().filter_map(|key| self.piece_of(key)).collect()
                     }
-                    // All shards do them, wherever the pieces are.
+                    // These run on all shards, whatever the placement.
                     SampledKeys::All => continue,
                 };
                 for place in places {
@@ -108,7 +108,7 @@ impl GroupSizes {
         self.pieces.iter().position(|piece| piece.units.contains(key, &self.key_types))
     }
 
-    /// The weight of units, as far as the pieces tell: slots by their number, other pieces as a whole or not.
+    /// Estimates the weight of `units`: slots pro rata, other overlapping segments in full.
     pub fn weight_of(&self, units: &Units) -> Weight {
         let mut sum = Weight::default();
         for piece in &self.pieces {
@@ -139,7 +139,7 @@ impl GroupSizes {
     }
 }
 
-/// A key from what a person writes or a server selects for its columns; None when it is none.
+/// Parses a key from user input or selected column values. Returns `None` if it is invalid.
 pub fn key_of_texts(types: &[KeyType], texts: &[&[u8]]) -> Option<Key> {
     if types.len() != texts.len() {
         return None;

@@ -1,4 +1,4 @@
-//! Properties of plans: least movement, and that the moves lead to the target exactly.
+//! Property tests: plans minimize movement, and their moves produce exactly the target placement.
 
 mod goals;
 mod load;
@@ -60,7 +60,7 @@ fn list_placement() -> impl Strategy<Value = Placement> {
     })
 }
 
-/// The moves that a key is in.
+/// Returns the moves that contain a key.
 fn moves_of(moves: &[Move], value: i128) -> Vec<&Move> {
     moves.iter().filter(|one| one.units.contains(&key(value), &[INT])).collect()
 }
@@ -113,11 +113,11 @@ proptest! {
             surplus += count(&old).saturating_sub(target);
             sizes.push((count(&old), target));
         }
-        // Nothing that could stay moves: only surplus and what belongs to drained shards.
+        // Only surplus slots and the slots of drained shards move.
         let drained = old.iter().filter(|owner| !shards.contains(owner)).count();
         let moved = old.iter().zip(&new).filter(|(old, new)| old != new).count();
         prop_assert_eq!(moved, surplus + drained);
-        // And the odd slots are with those that have the most.
+        // The remainder stays with the shards that had the most slots.
         sizes.sort();
         prop_assert!(sizes.is_sorted_by_key(|(_, target)| *target));
     }

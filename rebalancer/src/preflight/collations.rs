@@ -1,11 +1,11 @@
-//! Checks that both servers place string keys as the catalog does.
+//! Checks that both servers compare string keys as the catalog expects.
 
 use super::Finding;
 use crate::{error::MoveError, session::Session, spec::TableSpec};
 use shardline_binlog::literal;
 use shardline_model::{catalog::Column, key::KeyType};
 
-const WHAT: &str = "the collation of a shard key";
+const WHAT: &str = "checking the shard key's collation";
 
 pub(super) async fn check(
     source: &mut Session,
@@ -22,7 +22,8 @@ pub(super) async fn check(
                 "collation",
                 table.full_name(),
                 format!(
-                    "shard key column {name} has the collation {real}, but the catalog has another"
+                    "the collation {real} of shard key column {name} differs from the one in the \
+                     catalog"
                 ),
                 format!("run REPAIR TABLE {} through a proxy first", table.full_name()),
             ));
@@ -32,7 +33,10 @@ pub(super) async fn check(
                 findings.push(Finding::blocking(
                     "collation",
                     table.full_name(),
-                    format!("the two servers have different weights for {}", collation.name()),
+                    format!(
+                        "the source and target have different sort weights for collation {}",
+                        collation.name()
+                    ),
                     "use the same server product for all shards",
                 ));
             }

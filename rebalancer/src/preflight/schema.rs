@@ -1,4 +1,4 @@
-//! Findings about the tables.
+//! Preflight checks of table definitions.
 
 use super::{Finding, full};
 use crate::{
@@ -11,7 +11,7 @@ use shardline_binlog::{literal, undo::Generated};
 use shardline_mysql::connection::text;
 use std::sync::Arc;
 
-/// What is wrong with a table's definition.
+/// Checks that a table's definition allows its rows to be moved.
 pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
     let mut findings = Vec::new();
     let definition = &table.definition;
@@ -22,21 +22,21 @@ pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
     if !definition.engine.eq_ignore_ascii_case("InnoDB") {
         block(
             "engine",
-            format!("its engine is {}", definition.engine),
+            format!("the table uses the {} storage engine instead of InnoDB", definition.engine),
             "ALTER TABLE ... ENGINE=InnoDB",
         );
     }
     if definition.primary_key.is_empty() {
         block(
             "primary_key",
-            "it has no primary key, so no row can be told from others".into(),
-            "give it one",
+            "the table has no primary key, so its rows cannot be identified".into(),
+            "add a primary key",
         );
     }
     if definition.system_versioned {
         block(
             "versioning",
-            "it keeps old versions of its rows".into(),
+            "the table is system-versioned".into(),
             "ALTER TABLE ... DROP SYSTEM VERSIONING",
         );
     }
@@ -44,10 +44,10 @@ pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         block(
             "triggers",
             format!(
-                "its triggers ({}) would run again on the target",
+                "the table's triggers ({}) would fire again on the target",
                 definition.triggers.join(", ")
             ),
-            "drop them for the time of the move",
+            "drop the triggers for the duration of the move",
         );
     }
     let computed = |name: &&String| {
@@ -57,8 +57,8 @@ pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
     if let Some(column) = definition.primary_key.iter().find(computed) {
         block(
             "generated",
-            format!("its primary key has the computed column {column}"),
-            "make it an ordinary column",
+            format!("the primary key contains the virtual generated column {column}"),
+            "convert it to an ordinary column",
         );
     }
     let has_shard_key = |key: &&Vec<String>| {
@@ -69,16 +69,17 @@ pub(super) fn table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         block(
             "unique_key",
             format!(
-                "its unique key ({}) does not contain the shard key: rows of both servers could have the same value",
+                "unique key ({}) does not contain the shard key, so the source and target may \
+                 hold duplicate values",
                 key.join(", ")
             ),
-            "add the shard key to it",
+            "add the shard key columns to the unique key",
         );
     }
     findings
 }
 
-/// Whether both servers have the same definition.
+/// Checks that both servers have the same table definition.
 pub(super) async fn equal(
     source: &mut Session,
     target: &mut Session,
@@ -91,8 +92,8 @@ pub(super) async fn equal(
         return Ok(vec![Finding::blocking(
             "schema",
             full(spec, side),
-            "there is no such table",
-            "create it there with the definition of the other server",
+            "the table does not exist",
+            "create it with the same definition as on the other server",
         )]);
     };
     if ours == theirs {
@@ -107,31 +108,31 @@ pub(super) async fn equal(
             .iter()
             .find(|line| !others.contains(line))
             .cloned()
-            .unwrap_or_else(|| "the same in another order".into())
+            .unwrap_or_else(|| "the same lines in a different order".into())
     };
     Ok(vec![Finding::blocking(
         "schema",
         spec.full_name(),
         format!(
-            "its definitions differ: the source has [{}], the target has [{}]",
+            "the table definitions differ: the source has [{}], the target has [{}]",
             only(&ours, &theirs),
             only(&theirs, &ours)
         ),
-        "make them equal with ALTER TABLE through a proxy",
+        "run ALTER TABLE through a proxy to make them identical",
     )])
 }
 
 async fn definition(session: &mut Session, spec: &TableSpec) -> Result<Option<String>, MoveError> {
     let (database, table) = (literal::name(&spec.database), literal::name(&spec.table));
     let sql = format!("SHOW CREATE TABLE {database}.{table}");
-    match session.one("the definition of a table", &sql).await {
+    match session.one("reading a table definition", &sql).await {
         Ok(answer) => Ok(answer.text(1).map(|text| normal(&text))),
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1146 | 1049) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Without what may differ: the next AUTO_INCREMENT value.
+/// Strips the AUTO_INCREMENT counter, which may differ between servers.
 fn normal(create: &str) -> String {
     let Some((before, after)) = create.rsplit_once(" AUTO_INCREMENT=") else {
         return create.to_owned();
@@ -140,7 +141,7 @@ fn normal(create: &str) -> String {
     format!("{before}{rest}")
 }
 
-/// Foreign keys between the group and other tables.
+/// Reports foreign keys that cross the boundary of `group`, and cascading foreign keys.
 pub(super) async fn children(
     source: &mut Session,
     spec: &TableSpec,
@@ -155,7 +156,7 @@ pub(super) async fn children(
          OR (REFERENCED_TABLE_SCHEMA = {database} AND REFERENCED_TABLE_NAME = {table}))"
     );
     let mut findings = Vec::new();
-    for row in source.one("foreign keys", &sql).await?.rows {
+    for row in source.one("listing foreign keys", &sql).await?.rows {
         let at = |place| text(&row, place).unwrap_or_default();
         let (constraint, child, parent) =
             (at(0), format!("{}.{}", at(1), at(2)), format!("{}.{}", at(3), at(4)));
@@ -166,8 +167,11 @@ pub(super) async fn children(
         findings.push(Finding::blocking(
             "foreign_key",
             full(spec, Side::Source),
-            format!("the foreign key {constraint} of {child} to {parent} leads out of the group that moves"),
-            "put both tables into one colocation group, or drop the foreign key",
+            format!(
+                "foreign key {constraint} from {child} to {parent} involves a table outside the \
+                 colocation group being moved"
+            ),
+            "put both tables in the same colocation group, or drop the foreign key",
         ));
     }
     for cascade in &group
@@ -178,8 +182,11 @@ pub(super) async fn children(
         findings.push(Finding::blocking(
             "cascade",
             full(spec, Side::Source),
-            format!("the foreign key {cascade} changes rows that are not logged where they change"),
-            "make it RESTRICT, and let the application change the rows of both tables",
+            format!(
+                "foreign key {cascade} has a cascading action, whose row changes are not written \
+                 to the binlog"
+            ),
+            "change the action to RESTRICT, and update both tables from the application",
         ));
     }
     Ok(findings)

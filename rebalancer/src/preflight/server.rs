@@ -1,4 +1,4 @@
-//! Findings about the servers themselves.
+//! Preflight checks of server settings, privileges and disk space.
 
 use super::Finding;
 use crate::{
@@ -13,12 +13,12 @@ use shardline_binlog::{Family, literal};
 use shardline_mysql::connection::text;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A log should be kept for as long as a move may be paused.
+/// Minimum binlog retention; it should cover the time for which a move may be paused.
 const RETENTION_MIN_SECONDS: u64 = 3_600;
-/// How much more room than the rows' own a target should have.
+/// Free disk space required on the target, as a multiple of the size of the moving rows.
 const ROOM_FACTOR: f64 = 2.0;
 
-/// What a server says of itself.
+/// A server's product, version and relevant global variables.
 #[derive(Clone, Debug)]
 pub(super) struct ServerFacts {
     family: Family,
@@ -32,7 +32,7 @@ impl ServerFacts {
             'binlog_row_value_options', 'binlog_expire_logs_seconds', 'expire_logs_days', \
             'binlog_order_commits', 'max_binlog_size', 'max_allowed_packet', 'read_only', \
             'lower_case_table_names', 'server_uuid', 'server_id', 'hostname', 'port', 'log_slave_updates'";
-        const WHAT: &str = "its settings";
+        const WHAT: &str = "reading global variables";
         let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({NAMES})");
         let rows = session.one(WHAT, &sql).await?.rows;
         let pair = |row| Some((text(row, 0)?.to_lowercase(), text(row, 1)?));
@@ -52,7 +52,7 @@ impl ServerFacts {
         self.get(name).parse::<f64>().ok().map(|number| number as u64)
     }
 
-    /// What is wrong with one server; both need a log, since the rows may have to go back.
+    /// Checks one server's settings. Both servers need a binlog, because rollback reads it too.
     pub(super) fn findings(&self, side: Side) -> Vec<Finding> {
         let mut findings = Vec::new();
         let place = format!("the {side}");
@@ -71,7 +71,12 @@ impl ServerFacts {
                 findings.push(Finding::blocking(code, &place, problem, advice));
             }
         };
-        must("log_bin", &["ON"], "changes cannot be followed", "start it with log_bin");
+        must(
+            "log_bin",
+            &["ON"],
+            "changes cannot be replicated without a binlog",
+            "restart the server with log_bin enabled",
+        );
         must(
             "binlog_format",
             &["ROW"],
@@ -81,26 +86,26 @@ impl ServerFacts {
         must(
             "binlog_row_image",
             &["FULL"],
-            "logged rows lack columns",
+            "row events do not contain all columns",
             "SET GLOBAL binlog_row_image = FULL, and reconnect all sessions",
         );
         must(
             "binlog_row_metadata",
             &["FULL"],
-            "logged rows do not tell their columns' names and signs",
+            "row events do not contain column names and signedness",
             "SET GLOBAL binlog_row_metadata = FULL",
         );
         if self.family == Family::Mysql {
             must(
                 "binlog_row_value_options",
                 &[""],
-                "changes of JSON are logged in parts",
+                "JSON updates are logged as partial values",
                 "SET GLOBAL binlog_row_value_options = '', and reconnect all sessions",
             );
             must(
                 "binlog_order_commits",
                 &["ON", "1"],
-                "a row can become visible after a later one",
+                "transactions may commit in a different order than in the binlog",
                 "SET GLOBAL binlog_order_commits = ON",
             );
         }
@@ -109,7 +114,7 @@ impl ServerFacts {
             findings.push(Finding::blocking(
                 "read_only",
                 place,
-                "it is read only",
+                "the server is read-only",
                 "SET GLOBAL read_only = OFF, or move to the shard's primary",
             ));
         }
@@ -125,25 +130,27 @@ impl ServerFacts {
             Finding::blocking(
                 "binlog_retention",
                 place,
-                format!("its binlog is purged after {seconds} s, maybe before it was read"),
+                format!(
+                    "the binlog is purged after {seconds} s, possibly before the move has read it"
+                ),
                 "SET GLOBAL binlog_expire_logs_seconds = 86400",
             )
         })
     }
 }
 
-/// What is wrong between the two.
+/// Checks that the source and target are compatible.
 pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if source.family != target.family {
         findings.push(Finding::blocking(
             "family",
-            "the two servers",
+            "both servers",
             format!(
-                "the source is {} and the target {}: types and collations differ",
+                "the source runs {} and the target runs {}, whose types and collations differ",
                 source.version, target.version
             ),
-            "move between servers of one family",
+            "use the same server product (MariaDB or MySQL) for both shards",
         ));
     }
     let identity = |facts: &ServerFacts| match facts.get("server_uuid") {
@@ -153,17 +160,17 @@ pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
     if identity(source) == identity(target) {
         findings.push(Finding::blocking(
             "same_server",
-            "the two servers",
-            "they are one and the same",
-            "give the target shard a server of its own",
+            "both servers",
+            "the source and target are the same server",
+            "use a separate server for the target shard",
         ));
     }
     if source.get("lower_case_table_names") != target.get("lower_case_table_names") {
         findings.push(Finding::blocking(
             "table_names",
-            "the two servers",
+            "both servers",
             "lower_case_table_names differs",
-            "set up both servers with the same value",
+            "configure the same value on both",
         ));
     }
     let (ours, theirs) = (source.number("max_allowed_packet"), target.number("max_allowed_packet"));
@@ -172,7 +179,7 @@ pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
             Finding::blocking(
                 "max_allowed_packet",
                 "the target",
-                "its max_allowed_packet is smaller than the source's, so a large row may not fit",
+                "max_allowed_packet is smaller than on the source, so a large row may not fit",
                 format!("SET GLOBAL max_allowed_packet = {}", ours.unwrap_or(0)),
             )
             .warning(),
@@ -181,7 +188,7 @@ pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
     findings
 }
 
-/// Tries what the account must be able to do.
+/// Checks the account's privileges by running statements that need them.
 pub(super) async fn privileges(
     session: &mut Session,
     side: Side,
@@ -198,12 +205,12 @@ pub(super) async fn privileges(
         for table in &spec.tables {
             let name =
                 format!("{}.{}", literal::name(&table.database), literal::name(&table.table));
-            // They change nothing, and are refused without the privilege.
+            // Deletes nothing, but fails without the privilege.
             attempts.push(format!("DELETE FROM {name} WHERE 1 = 0"));
         }
     }
     for sql in attempts {
-        match session.one("a test of privileges", &sql).await {
+        match session.one("checking privileges", &sql).await {
             Ok(_) => {}
             Err(MoveError::Refused { error, .. }) if error.code == 1146 => {}
             Err(MoveError::Refused { error, .. }) => {
@@ -211,7 +218,9 @@ pub(super) async fn privileges(
                 findings.push(Finding::blocking(
                     "privileges",
                     format!("the {side}"),
-                    format!("the account may not do what a move needs: {shown}: {error}"),
+                    format!(
+                        "the account cannot run a statement that the move needs: {shown}: {error}"
+                    ),
                     "GRANT ALL ON *.* to the account that the proxies use",
                 ));
             }
@@ -221,7 +230,7 @@ pub(super) async fn privileges(
     Ok(findings)
 }
 
-/// Room for the rows, where the server tells how much there is.
+/// Checks the target's free disk space, if the server reports it.
 pub(super) async fn disk(
     source: &mut Session,
     target: &mut Session,
@@ -231,10 +240,10 @@ pub(super) async fn disk(
     if target.family() != Family::Mariadb {
         return Ok(Vec::new());
     }
-    // Only with the plugin DISKS.
+    // Requires the DISKS plugin.
     let room = target
         .one(
-            "its disk",
+            "checking free disk space",
             "SELECT MAX(Available) * 1024 FROM information_schema.DISKS \
              WHERE @@datadir LIKE CONCAT(Path, '%')",
         )
@@ -254,7 +263,7 @@ pub(super) async fn disk(
             name(&table.definition.database),
             name(&table.definition.table)
         );
-        let answer = source.one("the size of a table", &sql).await?;
+        let answer = source.one("reading table statistics", &sql).await?;
         bytes += answer.text(0).and_then(|text| text.parse::<f64>().ok()).unwrap_or(0.0);
     }
     let needed = bytes * units.share() * ROOM_FACTOR;
@@ -265,11 +274,11 @@ pub(super) async fn disk(
         "disk",
         "the target",
         format!(
-            "it has {:.0} MB of room, and the rows and their binlog need about {:.0} MB",
+            "{:.0} MB of disk space is free, but the rows and their binlog need about {:.0} MB",
             room / 1e6,
             needed / 1e6
         ),
-        "make room, or move fewer units",
+        "free some disk space, or move less data",
     )])
 }
 

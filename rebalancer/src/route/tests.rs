@@ -1,4 +1,4 @@
-//! Transactions as lanes see them: rows of the units only, and what a move cannot go on after.
+//! Tests that only moving rows reach the apply workers, and which statements stop a move.
 
 use super::*;
 use crate::table::tests::{table, table_of};
@@ -116,7 +116,7 @@ fn rows_come_go_and_change_their_unit() {
     // Out of the units, and into them.
     assert_eq!(routed(&mut router, vec![(row(1, 5), row(1, 50))]), one("1", false));
     assert_eq!(routed(&mut router, vec![(row(1, 50), row(1, 5))]), one("1", true));
-    // To another primary key.
+    // The primary key changes.
     let both = vec![("1".to_owned(), false), ("2".to_owned(), true)];
     assert_eq!(routed(&mut router, vec![(row(1, 5), row(2, 5))]), both);
 }

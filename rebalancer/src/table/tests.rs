@@ -1,4 +1,4 @@
-//! Texts of statements, and that a row has one lane however it comes.
+//! Tests the generated SQL, and that copied and streamed rows go to the same apply worker.
 
 use super::*;
 use shardline_binlog::undo::SqlType;

@@ -1,9 +1,9 @@
-//! The ways of a move, played against a catalog and servers that do what they are told, fail, or are
-//! taken over at any step.
+//! Runs the move workflow against a simulated catalog and servers, with failures and driver
+//! takeovers at any step.
 
 use super::*;
 
-/// What a driver would meet.
+/// The simulated state that a driver observes.
 #[derive(Clone, Debug)]
 struct World {
     state: Option<MoveState>,
@@ -49,12 +49,12 @@ impl World {
         self.state = to;
     }
 
-    /// Another driver: what only the last one knew is gone.
+    /// Simulates a new driver: the previous one's in-memory state is lost.
     fn take_over(&mut self) {
         (self.flow, self.checked, self.verified) = (FlowView::Stopped, false, false);
     }
 
-    /// A cutover that ends after so many of its four steps, its driver with it.
+    /// Simulates a cutover whose driver crashes after `steps` of its four steps.
     fn cut_over(&mut self, direction: Direction, steps: u32) {
         let (held, on) = match direction {
             Direction::Forward => (MoveState::Held, MoveState::Outgoing),
@@ -70,7 +70,7 @@ impl World {
         }
         match steps {
             1 | 2 => {}
-            // A proxy takes the hold back before the catalog hears of the switch.
+            // A proxy releases the hold before the catalog records the cutover.
             3 => self.set(Some(held.released())),
             _ => self.set(Some(on)),
         }
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// One step; false when there is none any more.
+    /// Runs one step. Returns false if there is nothing left to do.
     fn step(&mut self, wish: Wish, cut_steps: u32) -> bool {
         let Some(state) = self.state else { return false };
         let calm = |direction| FlowView::Running { direction, copied: true, calm: true };

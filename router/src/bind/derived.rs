@@ -1,5 +1,5 @@
-//! Derived tables whose columns are those of tables inside: what the statement around them asks of such a column
-//! holds for the table's rows. So a key that is given outside reaches them.
+//! Predicate pushdown into derived tables. An outer condition on a column that maps directly to an
+//! inner table's column also holds for that table, so an outer shard key value can route it.
 
 use super::{BoundColumn, Facts, column_parts, same_name};
 use crate::{conjunct::Conjuncts, parse::Pieces, planner::scatter::AGGREGATES, walk::Walk};
@@ -9,22 +9,22 @@ use sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// One such table.
+/// A derived table and the base columns that it exposes.
 #[derive(Clone, Debug)]
 pub(crate) struct Derived {
     /// The scope that reads it.
     pub(crate) scope: usize,
     name: String,
-    /// The names of its columns; None for those that are computed.
+    /// Each column's name and base column; None for a computed column.
     columns: Vec<(String, Option<BoundColumn>)>,
 }
 
 impl Facts {
-    /// The table's column that a derived table's column is.
+    /// Resolves a derived table's column to its base column.
     pub(crate) fn derived_column(&self, scope: usize, parts: &[&str]) -> Option<BoundColumn> {
         let (name, qualifier) = parts.split_last()?;
         let named = |derived: &&Derived| match qualifier {
-            // Without a qualifier it may be that of any other.
+            // An unqualified name is safe only if the scope has no other table.
             [] => self.scopes[scope].others == 1 && self.scopes[scope].instances.is_empty(),
             [table] => derived.name.eq_ignore_ascii_case(table),
             _ => false,
@@ -34,12 +34,12 @@ impl Facts {
         columns.next().filter(|_| columns.next().is_none())?.1
     }
 
-    /// Whether a scope reads such tables.
+    /// Whether a scope reads a recorded derived table.
     pub(super) fn reads_derived(&self, scope: usize) -> bool {
         self.derived.iter().any(|derived| derived.scope == scope)
     }
 
-    /// Whether a scope reads a table by itself or by way of a derived table.
+    /// Whether a scope reads a table instance, directly or through a derived table.
     pub(crate) fn is_of(&self, scope: usize, instance: usize) -> bool {
         let within = |derived: &Derived| {
             let mut columns = derived.columns.iter().filter_map(|(_, bound)| *bound);
@@ -48,7 +48,7 @@ impl Facts {
         self.instances[instance].scope == scope || self.derived.iter().any(within)
     }
 
-    /// Notes a derived table that `around` reads and whose SELECT has the scope `within`.
+    /// Records a derived table that scope `around` reads and whose SELECT is scope `within`.
     pub(super) fn note_derived(
         &mut self,
         pieces: &Pieces<'_>,
@@ -90,7 +90,7 @@ impl Facts {
         self.derived.push(Derived { scope: around, name: alias.name.value.clone(), columns });
     }
 
-    /// What a star stands for in the scope of one table.
+    /// Expands `*` in a single-table scope.
     fn all_columns(&self, scope: usize) -> Option<Vec<(String, Option<BoundColumn>)>> {
         let scope = &self.scopes[scope];
         let instance = scope.instances.start;
@@ -103,8 +103,8 @@ impl Facts {
         Some(shown.map(|(index, column)| (column.name.clone(), bound(index))).collect())
     }
 
-    /// What WHERE and the inner joins of a SELECT say of derived tables, which were not known when the
-    /// rest of them was learnt.
+    /// Extracts predicates on derived tables from WHERE and inner joins. This second pass is needed
+    /// because derived tables are recorded after the scope's other conditions are read.
     pub(super) fn learn_of_derived(
         &self,
         pieces: &Pieces<'_>,
@@ -124,7 +124,7 @@ impl Facts {
                         conditions.push(expr);
                     }
                 }
-                // Of an outer join's tables each condition would have to know its side.
+                // With an outer join, each condition would have to be attributed to one side.
                 _ => return,
             }
         }
@@ -134,7 +134,7 @@ impl Facts {
     }
 }
 
-/// What a SELECT groups by, nothing when it gives plain rows; None for totals and what is not followed.
+/// Returns the GROUP BY keys; empty if ungrouped. None for ungrouped aggregates or ROLLUP.
 fn keys(select: &Select) -> Option<&[Expr]> {
     let GroupByExpr::Expressions(keys, modifiers) = &select.group_by else { return None };
     if !modifiers.is_empty() {
@@ -146,7 +146,7 @@ fn keys(select: &Select) -> Option<&[Expr]> {
     (!totals).then_some(keys.as_slice())
 }
 
-/// Finds the call of an aggregate.
+/// Visitor that breaks at the first aggregate call.
 pub(crate) struct Aggregates;
 
 impl Visitor for Aggregates {

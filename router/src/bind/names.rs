@@ -1,4 +1,4 @@
-//! Names of tables, and what is known of them without the statement.
+//! Helpers for looking up and comparing table and column names.
 
 use super::{Facts, Instance};
 use crate::{
@@ -11,10 +11,10 @@ use smallvec::SmallVec;
 use sqlparser::ast::{Expr, Ident};
 use std::sync::Arc;
 
-/// Schemas that every server has for itself.
+/// Schemas that are local to each server.
 const SYSTEM_SCHEMAS: &[&str] = &["information_schema", "performance_schema", "mysql", "sys"];
 
-/// Whether two names differ in case at most.
+/// Compares two names case-insensitively.
 pub(crate) fn same_name(one: &str, other: &str) -> bool {
     if one.is_ascii() && other.is_ascii() {
         return one.eq_ignore_ascii_case(other);
@@ -22,12 +22,11 @@ pub(crate) fn same_name(one: &str, other: &str) -> bool {
     one.to_lowercase() == other.to_lowercase()
 }
 
-/// The catalog's table of that name.
 pub(crate) fn find_table(catalog: &Catalog, database: &str, name: &str) -> Option<Arc<Table>> {
     catalog.databases.get(database)?.tables.get(name).cloned()
 }
 
-/// Whether every server has a table that nobody made: one of its own schemas, or a series of numbers such as
+/// Whether the server itself provides a table: a system table, or a series such as
 /// `seq_1_to_10_step_3`, which MariaDB has in every database.
 pub(crate) fn is_built_in(database: &str, table: &str) -> bool {
     let number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -40,12 +39,11 @@ pub(crate) fn is_built_in(database: &str, table: &str) -> bool {
         })
 }
 
-/// Whether every server has this schema for itself.
 pub(crate) fn is_system_schema(name: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|schema| schema.eq_ignore_ascii_case(name))
 }
 
-/// The parts of a column's name in the tree; None when it is none (a user variable).
+/// Returns the parts of a column reference; None for anything else, such as a user variable.
 pub(crate) fn column_parts<'e>(
     expr: &'e Expr,
     pieces: &Pieces<'_>,
@@ -62,17 +60,16 @@ pub(crate) fn column_parts<'e>(
     idents.iter().all(is_name).then(|| idents.iter().map(|ident| ident.value.as_str()).collect())
 }
 
-/// The index of a column, names compared without regard to case.
+/// Returns the index of a column; the name is matched case-insensitively.
 pub(crate) fn column_index(table: &Table, name: &str) -> Option<usize> {
     table.columns.iter().position(|column| same_name(&column.name, name))
 }
 
-/// A table's primary key.
 pub(crate) fn primary_key(table: &Table) -> Option<&UniqueKey> {
     table.unique_keys.first().filter(|key| key.name == "PRIMARY")
 }
 
-/// Whether each FOR SYSTEM_TIME follows the name of a table with rows of its own.
+/// Whether every FOR SYSTEM_TIME clause applies to a base table.
 pub(super) fn is_past_of_tables(pieces: &Pieces<'_>, facts: &Facts) -> bool {
     let is_table =
         |one: &&Instance| !one.is_hidden && one.table.as_ref().is_none_or(|table| !table.is_view());

@@ -1,5 +1,5 @@
-//! `key IN (SELECT key ..)`: of the subquery's rows only those matter whose key is that of the row around it,
-//! as if it said so in its WHERE. Neither side can be NULL, so nothing else of the other rows is seen.
+//! Treats `key IN (SELECT key ..)` as a subquery correlated on the key. Only inner rows whose key
+//! equals the outer row's matter; neither side can be NULL, so other rows cannot affect the result.
 
 use super::{BoundColumn, Facts, column_parts};
 use crate::parse::Pieces;
@@ -7,16 +7,16 @@ use crate::walk::Walk;
 use sqlparser::ast::{Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, Visitor};
 use std::ops::ControlFlow;
 
-/// Ties the keys of such subqueries to those around them.
+/// Records the key equalities that IN subqueries imply.
 pub(super) fn learn(statement: &Statement, facts: &mut Facts, pieces: &Pieces<'_>) {
     if facts.selects == 0 || facts.scopes.len() < 2 {
         return;
     }
-    // A write has the first scope for itself.
+    // For DML, scope 0 is the statement itself.
     let own = !matches!(statement, Statement::Query(_));
     let (open, next) = if own { (vec![0], 1) } else { (Vec::new(), 0) };
     let mut finder = Finder { facts, pieces, open, next, found: Vec::new() };
-    // It never breaks off.
+    // This visitor never breaks.
     let _ = statement.walk(&mut finder);
     let found = finder.found;
     let mut conjuncts = std::mem::take(&mut facts.conjuncts);
@@ -29,9 +29,9 @@ pub(super) fn learn(statement: &Statement, facts: &mut Facts, pieces: &Pieces<'_
 struct Finder<'a> {
     facts: &'a Facts,
     pieces: &'a Pieces<'a>,
-    /// The scopes that are visited, innermost last.
+    /// The scopes being visited, innermost last.
     open: Vec<usize>,
-    /// That of the next SELECT.
+    /// The scope index of the next SELECT.
     next: usize,
     found: Vec<(BoundColumn, BoundColumn)>,
 }
@@ -61,7 +61,7 @@ impl Visitor for Finder<'_> {
 }
 
 impl Finder<'_> {
-    /// A column of the scope's own tables that no outer join makes NULL.
+    /// Resolves a column of the scope's own tables, unless an outer join can make it NULL.
     fn own_column(&self, scope: usize, expr: &Expr) -> Option<BoundColumn> {
         let bound = self.facts.column(scope, &column_parts(expr, self.pieces)?)?;
         let supplied =
@@ -71,7 +71,7 @@ impl Finder<'_> {
     }
 }
 
-/// What a subquery of one column selects, when leaving out rows of other values changes nothing of it.
+/// Like [`only_item`], but only if filtering on that item leaves the remaining rows unchanged.
 pub(crate) fn selected(query: &Query) -> Option<&Expr> {
     let (SetExpr::Select(select), item) = (query.body.as_ref(), only_item(query)?) else {
         return None;
@@ -89,7 +89,7 @@ pub(crate) fn selected(query: &Query) -> Option<&Expr> {
     (rows && whole).then_some(item)
 }
 
-/// What a subquery of one column selects.
+/// Returns the select item of a single-column subquery.
 pub(crate) fn only_item(query: &Query) -> Option<&Expr> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     match select.projection.as_slice() {

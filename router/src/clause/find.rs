@@ -1,4 +1,4 @@
-//! Finds the sharding clause of a CREATE TABLE or ALTER TABLE wherever it may stand.
+//! Locates the sharding clause in a CREATE TABLE or ALTER TABLE statement.
 
 use crate::{
     clause,
@@ -7,19 +7,18 @@ use crate::{
     plan::{Refusal, ShardingClause},
 };
 
-/// Executable comments from this version on are executed by no server; `/*!99999` is one
-/// that MariaDB leaves out and MySQL has not reached.
+/// No server executes comments with this version or higher: MariaDB skips `/*!99999`, and MySQL has
+/// not reached it.
 const CARRIER_VERSION_MIN: u32 = 99_999;
-/// What introduces a clause in a table's COMMENT.
+/// The prefix that introduces a clause in a table's COMMENT.
 const COMMENT_MARK: &str = "shardline:";
 
-/// What was found in a statement.
+/// The sharding clause of a statement and where it was found.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Found {
-    /// The one clause, if there is any.
+    /// The clause; None if the statement has none.
     pub(crate) clause: Option<ShardingClause>,
-    /// Where it stands among the tokens and has to be cut out; with the comma that
-    /// belongs to it.
+    /// Byte ranges to remove from the statement: the clause and its adjacent comma.
     pub(crate) cuts: Vec<Span>,
     /// Whether a table COMMENT declares it.
     pub(crate) in_comment: bool,
@@ -30,11 +29,11 @@ impl Found {
         match &self.clause {
             Some(other) if *other != clause => Err(Refusal::not_supported(
                 format!(
-                    "the statement declares two different shardings: {} and, {place}, {}",
+                    "the statement has conflicting sharding clauses: {} and, {place}, {}",
                     clause::render(other, ""),
                     clause::render(&clause, "")
                 ),
-                "keep one of them",
+                "remove one of them",
             )),
             _ => {
                 self.clause = Some(clause);
@@ -44,8 +43,7 @@ impl Found {
     }
 }
 
-/// Looks through the tokens from `first` on, which are behind the column list, and
-/// through all comments.
+/// Searches all comments, and the tokens from `first` (just after the column list) onwards.
 pub(crate) fn find(tokens: &Tokens<'_>, first: usize, database: &str) -> Result<Found, Refusal> {
     let mut found = Found::default();
     for comment in &tokens.comments {
@@ -71,13 +69,13 @@ pub(crate) fn find(tokens: &Tokens<'_>, first: usize, database: &str) -> Result<
         } else if clause::starts(&cursor) && !is_option_value(tokens, cursor.index) {
             let start = cursor.index;
             let clause = clause::parse(&mut cursor, database, false)?;
-            found.add(clause, "as a clause")?;
+            found.add(clause, "in the table options")?;
             found.cuts.push(with_comma(tokens, start, &mut cursor));
         } else if cursor.accept("COMMENT") {
             cursor.accept_kind(TokenKind::Equal);
             let Some(text) = cursor.string() else { continue };
             if let Some(clause) = of_comment(&text, database)? {
-                found.add(clause, "in the table's COMMENT")?;
+                found.add(clause, "in the table COMMENT")?;
                 found.in_comment = true;
             }
         } else {
@@ -87,8 +85,8 @@ pub(crate) fn find(tokens: &Tokens<'_>, first: usize, database: &str) -> Result<
     Ok(found)
 }
 
-/// Whether a change of ALTER TABLE starts here that concerns a column or an index, whose
-/// COMMENT and names are not the table's.
+/// Whether an ALTER TABLE specification for a column or index starts here. Its COMMENT and names do
+/// not belong to the table.
 fn of_column(tokens: &Tokens<'_>, first: usize, index: usize) -> bool {
     let starts = index == first || tokens.kind(index - 1) == Some(TokenKind::Comma);
     starts
@@ -97,7 +95,7 @@ fn of_column(tokens: &Tokens<'_>, first: usize, index: usize) -> bool {
             .any(|word| tokens.is_keyword(index, word))
 }
 
-/// The clause that a table's comment holds after `shardline:`, up to a semicolon.
+/// Parses the clause in a table comment, from `shardline:` up to a semicolon.
 fn of_comment(text: &str, database: &str) -> Result<Option<ShardingClause>, Refusal> {
     let Some(at) = text.to_ascii_lowercase().find(COMMENT_MARK) else { return Ok(None) };
     let rest = &text[at + COMMENT_MARK.len()..];
@@ -114,7 +112,7 @@ fn is_option_value(tokens: &Tokens<'_>, index: usize) -> bool {
             .any(|option| tokens.is_keyword(before, option))
 }
 
-/// The clause's span and that of the comma before it, or else after it.
+/// Returns the clause's span, extended over the preceding comma or else the following one.
 fn with_comma(tokens: &Tokens<'_>, start: usize, cursor: &mut Cursor<'_, '_>) -> Span {
     let mut span = cursor.span_from(start);
     let before = start.checked_sub(1).and_then(|i| tokens.get(i));

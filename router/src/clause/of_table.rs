@@ -11,7 +11,7 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// The clause that makes the same table again; None where no clause is needed.
+/// Returns the clause that reproduces the table's sharding; `None` if no clause is needed.
 pub fn clause_of(table: &Table, catalog: &Catalog) -> Option<ShardingClause> {
     let sharding = match &table.kind {
         TableKind::Broadcast => return Some(ShardingClause::Broadcast),
@@ -60,7 +60,7 @@ pub fn literals(key: &[KeyPart], group: &ColocationGroup) -> Vec<String> {
     key.iter().zip(&group.key_types).map(|(part, key_type)| literal(part, key_type)).collect()
 }
 
-/// A key's part as the clause writes it.
+/// Renders a key part as a literal of a sharding clause.
 pub fn literal(part: &KeyPart, key_type: &KeyType) -> String {
     match part {
         KeyPart::Text(bytes) => match std::str::from_utf8(bytes) {
@@ -74,7 +74,7 @@ pub fn literal(part: &KeyPart, key_type: &KeyType) -> String {
     }
 }
 
-/// How a table is spread, as it is written in CREATE TABLE; None where that is what is usual.
+/// Returns a table's sharding clause as in CREATE TABLE; `None` for the default placement.
 pub fn clause_text(table: &Table, catalog: &Catalog) -> Option<String> {
     let clause = clause_of(table, catalog)?;
     Some(super::render(&clause, &table.database))

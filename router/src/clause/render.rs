@@ -1,17 +1,17 @@
-//! Clauses as text. There are no quote characters in it and, but for names that hold
-//! one, no word WITH, so that dumps, drivers and schema tools carry it along unharmed.
+//! Renders sharding clauses as SQL. The output has no string quotes and, unless a name contains it,
+//! no WITH keyword, so that dumps, drivers and schema tools pass it through intact.
 
 use crate::plan::{ShardingClause, TableName};
 use data_encoding::HEXUPPER;
 use shardline_model::sql::quote_identifier;
 
-/// The clause as SHOW CREATE TABLE shows it: `/*!999999 SHARD BY ... */`. Tables of
-/// `database` are named without it.
+/// Renders a clause as SHOW CREATE TABLE shows it: `/*!999999 SHARD BY ... */`. Tables in
+/// `database` are left unqualified.
 pub fn carrier(clause: &ShardingClause, database: &str) -> String {
     format!("/*!999999 {} */", render(clause, database))
 }
 
-/// The clause itself.
+/// Renders a clause without the enclosing comment.
 pub fn render(clause: &ShardingClause, database: &str) -> String {
     let mut text = String::new();
     match clause {
@@ -97,7 +97,7 @@ fn literals(key: &[String]) -> String {
     parts.join(", ")
 }
 
-/// A canonical literal without quote characters: dates bare, other text in hexadecimal.
+/// Renders a canonical literal without quotes: dates bare, other text in hexadecimal.
 fn literal(text: &str) -> String {
     let Some(content) = text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) else {
         return text.to_owned();
@@ -121,7 +121,7 @@ pub(super) fn is_temporal(text: &[u8]) -> bool {
     length_is_right && text.iter().zip(SHAPE).all(fits)
 }
 
-/// Upper-case hexadecimal digits.
+/// Encodes bytes as uppercase hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> String {
     HEXUPPER.encode(bytes)
 }

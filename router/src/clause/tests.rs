@@ -1,4 +1,4 @@
-//! Tests of clauses.
+//! Round-trip tests for sharding clauses.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! ALTER TABLE: a list of changes, of which routing cares about few.
+//! Parses ALTER TABLE, inspecting only the specifications that affect routing.
 
 use crate::{
     clause,
@@ -92,7 +92,7 @@ fn refuse_change(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses to drop or rename a shard-key column. Which other type it may get is seen in the new definition.
+/// Refuses to drop or rename a shard key column. Type changes are checked on the new definition.
 fn check_key_column(cursor: &Cursor<'_, '_>, table: &Table) -> Result<(), Refusal> {
     let TableKind::Sharded(sharding) = &table.kind else { return Ok(()) };
     let mut at = *cursor;
@@ -126,14 +126,14 @@ fn check_key_column(cursor: &Cursor<'_, '_>, table: &Table) -> Result<(), Refusa
     }
     Err(Refusal::not_supported(
         format!(
-            "{column} is the shard key of {}.{}: every row's place depends on it",
+            "cannot drop or rename {column}: it is a shard key column of {}.{}",
             table.database, table.name
         ),
-        "create a new table with the other key and copy the rows",
+        "create a table with the new shard key and copy the rows",
     ))
 }
 
-/// Whether the table's comment is all that is changed: what some schema tools say after CREATE TABLE.
+/// Whether only the table COMMENT changes, which some schema tools do after CREATE TABLE.
 fn is_comment_alone(cursor: &Cursor<'_, '_>) -> bool {
     let mut at = *cursor;
     if !at.accept("COMMENT") {
@@ -143,7 +143,7 @@ fn is_comment_alone(cursor: &Cursor<'_, '_>) -> bool {
     at.string().is_some() && at.at_end()
 }
 
-/// A clause that is the whole statement, and does not say what the table already is.
+/// Recognizes a reshard: a lone sharding clause that changes the sharding or has ASYNC.
 fn spread_anew(
     cursor: &Cursor<'_, '_>,
     name: &TableName,
@@ -166,7 +166,7 @@ fn spread_anew(
     }))
 }
 
-/// Whether a declaration says only what the table already is.
+/// Whether a clause only restates the table's current sharding.
 fn says_what_is(table: &Table, clause: &ShardingClause, catalog: &Catalog) -> bool {
     let same = |columns: &[String], colocate: &Option<TableName>, function: Function| {
         let TableKind::Sharded(sharding) = &table.kind else { return false };
@@ -196,7 +196,7 @@ fn says_what_is(table: &Table, clause: &ShardingClause, catalog: &Catalog) -> bo
     }
 }
 
-/// A sharding function without its units.
+/// A sharding method, without its units.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Function {
     Hash,
@@ -214,7 +214,7 @@ impl Function {
     }
 }
 
-/// Allows a declaration that only says what the table already is.
+/// Refuses a clause that changes the sharding together with other specifications.
 fn check_sharding(
     name: &TableName,
     table: Option<&Table>,
@@ -226,9 +226,9 @@ fn check_sharding(
     }
     Err(Refusal::not_supported(
         format!(
-            "the sharding of {}.{} cannot be changed together with something else",
+            "cannot change the sharding of {}.{} together with other alterations",
             name.database, name.table
         ),
-        "write ALTER TABLE .. SHARD BY .. (or BROADCAST, SINGLE) as a statement of its own",
+        "run ALTER TABLE .. SHARD BY .. (or BROADCAST, SINGLE) as a separate statement",
     ))
 }

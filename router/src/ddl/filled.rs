@@ -1,4 +1,4 @@
-//! `CREATE TABLE .. SELECT`: a table that a query defines and fills.
+//! Parses `CREATE TABLE .. SELECT`.
 
 use super::without;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     plan::{Ddl, DdlKind, Filling, Refusal},
 };
 
-/// None when no query stands in the statement.
+/// Parses the statement; None unless it is a CREATE TABLE with a query.
 pub(super) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -54,7 +54,7 @@ pub(super) fn recognise(
     Ok(Some(Ddl { kind, sql: without(tokens.sql, &cuts) }))
 }
 
-/// The first token of the query: a word that no table option is, or a parenthesis with a query in it.
+/// Finds the query's first token: SELECT, WITH or VALUES, or a parenthesis that opens one.
 pub(super) fn query(cursor: &Cursor<'_, '_>) -> Option<usize> {
     let tokens = cursor.tokens;
     let begins = |index: usize| {

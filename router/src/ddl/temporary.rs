@@ -1,4 +1,4 @@
-//! CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE, which concern one session alone.
+//! Parses CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE, which affect one session only.
 
 use super::{dropped, filled};
 use crate::{
@@ -7,7 +7,6 @@ use crate::{
     plan::{DdlKind, Filled, Refusal, TemporaryTable},
 };
 
-/// How such statements begin.
 const BEGINNINGS: [&str; 4] = [
     "CREATE TEMPORARY TABLE",
     "CREATE OR REPLACE TEMPORARY TABLE",
@@ -15,12 +14,11 @@ const BEGINNINGS: [&str; 4] = [
     "DROP TEMPORARY TABLES",
 ];
 
-/// Whether it is one.
+/// Whether the statement creates or drops a temporary table.
 pub(crate) fn is(cursor: &Cursor<'_, '_>) -> bool {
     BEGINNINGS.iter().any(|words| cursor.are(words))
 }
 
-/// Recognises one.
 pub(crate) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -31,7 +29,7 @@ pub(crate) fn recognise(
         return Ok(TemporaryTable::Drop { tables, if_exists });
     }
     let or_replace = cursor.are("CREATE OR REPLACE");
-    // The rest is read as if the table were an ordinary one.
+    // Parse the rest as for an ordinary table.
     let words = if or_replace { 1..4 } else { 1..2 };
     let mut ordinary = tokens.clone();
     ordinary.tokens.drain(words);
@@ -57,7 +55,7 @@ pub(crate) fn recognise(
 
 fn not_spread() -> Refusal {
     Refusal::not_supported(
-        "a temporary table belongs to one session, and is whole on one shard",
-        "leave the sharding clause out",
+        "a temporary table cannot be sharded: it belongs to one session and one shard",
+        "remove the sharding clause",
     )
 }

@@ -12,10 +12,10 @@ use crate::{
 };
 use shardline_model::{catalog::Catalog, sql::quote_qualified};
 
-/// Options that stand before the word VIEW: shards have their own.
+/// Options that precede the keyword VIEW; the shards use their own values.
 const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
 
-/// None when it is no statement of a view.
+/// Parses the statement; None unless it creates, alters or drops a view.
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
@@ -49,7 +49,7 @@ pub(super) fn recognise(
     }
     let view = at.table(database)?;
     if !at.is("AS") && at.kind() != Some(TokenKind::LeftParen) {
-        return Err(at.unexpected("AS and a SELECT, or the columns' names"));
+        return Err(at.unexpected("a column list, or AS and a SELECT"));
     }
     let start = at.tokens.get(at.index).map_or(0, |token| token.span.start);
     let pieces = Pieces::from_tokens(at.tokens);
@@ -58,12 +58,12 @@ pub(super) fn recognise(
     let splicer =
         Splicer { pieces: &pieces, edits: edits.unwrap_or_default().into(), params: None };
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
-        Refusal::not_supported("the view's SELECT is not in UTF-8", "SET NAMES utf8mb4 first")
+        Refusal::not_supported("the view definition is not UTF-8", "SET NAMES utf8mb4 first")
     })?;
     Ok(Some(DdlKind::CreateView { view, there, materialized, body }))
 }
 
-/// Stored functions with their database: the SELECT is read in others too.
+/// Qualifies stored function calls, since the SELECT is also inlined in other databases.
 fn qualified(pieces: &Pieces<'_>, first: usize, database: &str, catalog: &Catalog) -> Vec<Edit> {
     let calls = (first..pieces.len())
         .filter(|at| pieces.is(at + 1, TokenKind::LeftParen) && !pieces.is(at - 1, TokenKind::Dot));

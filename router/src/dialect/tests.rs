@@ -1,5 +1,4 @@
-//! The shortcuts of [`ServerDialect`] change no tree: expressions made of random parts
-//! are parsed with them and without.
+//! Checks on random expressions that the fast paths of [`ServerDialect`] never change the tree.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,6 +1,5 @@
-//! Changes of rows through a view: where its rows are those of one table, the statement names that table instead, with
-//! the view's condition beside its own. Servers themselves decide what may be changed so; whatever else they take is
-//! refused here.
+//! Writes through a view. If the view maps to one table, the statement is rewritten to target that
+//! table, with the view's condition added. Other writes are refused, even if a server allows them.
 
 use super::{
     Reading,
@@ -25,18 +24,18 @@ use sqlparser::ast::{
 };
 use std::{ops::Range, sync::Arc};
 
-/// The view whose rows a statement changes.
+/// The view that a statement writes to.
 pub(super) struct Target {
     pub(super) view: Arc<Table>,
-    /// The pieces of its name, and those with the alias.
+    /// The pieces of the view name; `with_alias` also covers the alias.
     pub(super) name: Range<usize>,
     with_alias: Range<usize>,
-    /// What the statement calls it.
+    /// The alias, or else the view name.
     called: String,
 }
 
 impl Target {
-    /// None when the statement changes no view, or several tables.
+    /// Finds the target; None unless the statement writes to exactly one view.
     pub(super) fn of(statement: &Statement, reading: &Reading<'_>) -> Option<Self> {
         let relation = match statement {
             Statement::Insert(insert) => {
@@ -72,7 +71,7 @@ impl Target {
         Some(Self { view, name, with_alias, called })
     }
 
-    /// The view's column that a name means; None when it has none of that name.
+    /// Resolves a name to a column index of the view; None if there is no such column.
     fn column(&self, parts: &[&str]) -> Option<usize> {
         let (column, of) = parts.split_last()?;
         let is_its = of.last().is_none_or(|table| same_name(table, &self.called));
@@ -80,7 +79,8 @@ impl Target {
     }
 }
 
-/// The statement on the view's table. `select`: the view's, which names no views. None when it is not as simple as that.
+/// Rewrites the statement to target the base table. `select` is the view's fully inlined SELECT.
+/// None if the statement or the view is too complex.
 pub(super) fn written(
     pieces: &Pieces<'_>,
     statement: &Statement,
@@ -88,7 +88,7 @@ pub(super) fn written(
     select: &[u8],
     reading: &Reading<'_>,
 ) -> Option<Result<Vec<u8>, Refusal>> {
-    // What RETURNING shows has the view's names, and no column that the view hides.
+    // RETURNING would have to use the view's column names and omit hidden columns.
     let of_query = matches!(statement, Statement::Insert(_))
         && read::head(pieces).is_some_and(|head| head.query);
     let others: &[_] = if of_query { &["RETURNING"] } else { &["SELECT", "WITH", "RETURNING"] };
@@ -100,7 +100,7 @@ pub(super) fn written(
     }
     let found = Written::of(select, &target.view, &target.called, reading.catalog)?;
     let [table] = found.tables.as_slice() else { return None };
-    // DELETE and INSERT have no aliases everywhere.
+    // Not every server allows a table alias in DELETE and INSERT.
     let view = Written::of(select, &target.view, &table.name, reading.catalog)?;
     let own = [&table.database, &table.name].map(|name| quote_identifier(name)).join(".");
     let mut edits = vec![Edit { pieces: target.with_alias.clone(), text: own.into_bytes() }];
@@ -119,7 +119,7 @@ pub(super) fn written(
         edits.push(Edit { pieces: place(name)?, text: text.into_bytes() });
     }
     if let Statement::Insert(insert) = statement {
-        // A generated number that the view does not show is not told.
+        // A server does not report a generated id if the view hides its column.
         let shown =
             |name: &String| view.columns.iter().any(|one| one.column.as_ref() == Some(name));
         let generated = table.auto_increment.as_ref().and_then(|of| table.columns.get(*of));
@@ -128,7 +128,7 @@ pub(super) fn written(
         }
         let end = target.with_alias.end;
         if pieces.is(end + 1, TokenKind::RightParen) && !pieces.is(end + 4, TokenKind::RightParen) {
-            // `() VALUES (1)` is about the view's columns.
+            // `() VALUES (1)` refers to the view's columns.
             return None;
         }
         if insert.columns.is_empty()
@@ -146,7 +146,7 @@ pub(super) fn written(
     Some(Ok(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len())))
 }
 
-/// What adds a condition to that of an UPDATE or DELETE.
+/// Returns the edits that AND a condition onto an UPDATE or DELETE.
 pub(super) fn beside_own(pieces: &Pieces<'_>, condition: &[u8]) -> Vec<Edit> {
     let (place, condition) = (WherePlace::of_change(pieces), in_parentheses(condition));
     let insert = |at: usize, text: Vec<u8>| Edit { pieces: at..at, text };
@@ -159,7 +159,7 @@ pub(super) fn beside_own(pieces: &Pieces<'_>, condition: &[u8]) -> Vec<Edit> {
     }
 }
 
-/// Whether new rows must meet the condition of the view, or of one that it reads.
+/// Whether the view, or a view that it reads, has WITH CHECK OPTION.
 pub(super) fn checks_rows(view: &Table, catalog: &Catalog) -> bool {
     let text = view.view.as_deref().unwrap_or_default();
     text.ends_with("CHECK OPTION")
@@ -167,7 +167,7 @@ pub(super) fn checks_rows(view: &Table, catalog: &Catalog) -> bool {
             .is_ok_and(|pieces| views_named(&pieces, catalog).any(|one| checks_rows(one, catalog)))
 }
 
-/// The columns that get values.
+/// Returns the columns that an INSERT or UPDATE assigns.
 pub(super) fn assigned(statement: &Statement) -> Option<Vec<&ObjectName>> {
     let (listed, assignments): (&[ObjectName], &[Assignment]) = match statement {
         Statement::Update(update) => (&[], &update.assignments),
@@ -181,11 +181,11 @@ pub(super) fn assigned(statement: &Statement) -> Option<Vec<&ObjectName>> {
     listed.iter().map(Some).chain(assignments).collect()
 }
 
-/// ER_NONUPDATEABLE_COLUMN, as servers say it when they run the statement.
+/// Builds ER_NONUPDATEABLE_COLUMN with the server's wording.
 fn not_updatable(column: &str) -> Refusal {
     Refusal::new(
         1348,
         format!("Column '{column}' is not updatable"),
-        "the view computes it: change the columns that it is computed from",
+        "it is computed by the view; update the underlying columns instead",
     )
 }

@@ -1,4 +1,4 @@
-//! A view's definition out of what a server shows, in a form that reads alike in every session.
+//! Converts SHOW CREATE VIEW output to a definition that parses identically in every session.
 
 use crate::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote},
@@ -6,8 +6,8 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 
-/// What stands behind AS in the statement that SHOW CREATE VIEW gives, read without any `sql_mode`; None when it is
-/// no such statement.
+/// Extracts the text after AS from SHOW CREATE VIEW output, read with an empty `sql_mode`. None if
+/// `create` is not such a statement.
 pub fn of_create(create: &str) -> Option<String> {
     let tokens = Lexer::tokenize(create.as_bytes(), SqlMode::default()).ok()?;
     let mut at = (0..tokens.len()).find(|index| tokens.is_keyword(*index, "VIEW"))? + 2;
@@ -25,7 +25,7 @@ pub fn of_create(create: &str) -> Option<String> {
     let (end, check) = parted(&tokens);
     let mut text = neutral(&tokens, at + 1, end)?;
     if at > columns {
-        // Some servers leave the columns' names out of the SELECT.
+        // Some servers do not repeat the column names in the SELECT.
         let names = String::from_utf8_lossy(create.as_bytes().get(
             tokens.get(columns)?.span.start as usize..tokens.get(at - 1)?.span.end as usize,
         )?)
@@ -49,7 +49,7 @@ pub(crate) fn select(definition: &str) -> String {
     definition.get(..bytes).unwrap_or(definition).trim_end().to_owned()
 }
 
-/// Where `WITH [CASCADED | LOCAL] CHECK OPTION` begins, or the end, and whether it is there.
+/// Returns where `WITH [CASCADED | LOCAL] CHECK OPTION` starts (or the end) and whether it exists.
 fn parted(tokens: &Tokens<'_>) -> (usize, bool) {
     let count = tokens.len();
     let is = |back: usize, word: &str| {
@@ -62,7 +62,7 @@ fn parted(tokens: &Tokens<'_>) -> (usize, bool) {
     if is(with, "WITH") { (count - with, true) } else { (count, false) }
 }
 
-/// The text of tokens, with strings that read alike whatever the session's `sql_mode` and character set are.
+/// Renders tokens with strings that do not depend on the session's `sql_mode` or character set.
 fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
     let mut text = Vec::new();
     for index in from..to {
@@ -81,9 +81,9 @@ fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
         let introducer = introduced.map(|one| tokens.text(one).to_ascii_lowercase());
         let value = unquote(bytes, SqlMode::default());
         match introducer.as_deref() {
-            // It takes no introducer.
+            // SEPARATOR does not accept an introducer.
             None if before.is_some_and(|one| tokens.is_keyword(one, "SEPARATOR")) => {
-                // Bytes would be taken for letters of the values' character set.
+                // Hex bytes would be interpreted in the character set of the values.
                 match value.is_ascii() || value.contains(&b'\\') {
                     true => hexadecimal(&value, &mut text),
                     false => write_string(&value, true, &mut text),
@@ -97,7 +97,7 @@ fn neutral(tokens: &Tokens<'_>, from: usize, to: usize) -> Option<String> {
                 text.push(b' ');
                 hexadecimal(&value, &mut text);
             }
-            // What the server has made of such text is not known.
+            // It is unknown how the server converted this text.
             Some(_) if !bytes.is_ascii() => return None,
             Some(_) => write_string(&value, true, &mut text),
         }

@@ -1,5 +1,5 @@
-//! Tables that a session's temporary ones hide. A view still reads them; written out in a statement it would not. So
-//! queries bring their rows to one server under another name ([`crate::called`]).
+//! Base tables shadowed by a session's temporary tables. A view still reads the base table, but its
+//! inlined SELECT would not, so the rows are materialized on one server under another name.
 
 use crate::{
     lexer::TokenKind,
@@ -10,7 +10,7 @@ use crate::{
 };
 use shardline_model::catalog::{Catalog, Table};
 
-/// What the copy of a table is called, if it is hidden.
+/// Returns the name for the copy of a shadowed table; None if it is not shadowed.
 pub(crate) fn other_name(table: &Table, catalog: &Catalog) -> Option<TableName> {
     catalog.under.as_ref()?;
     (catalog.table(&table.database, &table.name)?.id != table.id).then(|| TableName {
@@ -19,7 +19,7 @@ pub(crate) fn other_name(table: &Table, catalog: &Catalog) -> Option<TableName> 
     })
 }
 
-/// The pieces of a definition that name one behind its database, with their other names.
+/// Finds a definition's qualified references to shadowed tables, with the names of their copies.
 fn named(pieces: &Pieces<'_>, catalog: &Catalog) -> impl Iterator<Item = (usize, TableName)> {
     (2..pieces.len()).filter(|at| pieces.is(at - 1, TokenKind::Dot)).filter_map(|at| {
         let meant =
@@ -28,10 +28,10 @@ fn named(pieces: &Pieces<'_>, catalog: &Catalog) -> impl Iterator<Item = (usize,
     })
 }
 
-/// A definition that reads the copies.
+/// Rewrites a definition to read the copies of shadowed tables.
 pub(crate) fn with_other_names(pieces: &Pieces<'_>, catalog: &Catalog) -> String {
     let edit = |(at, name): (usize, TableName)| {
-        // A column: its table's name is an alias now, which is in no database.
+        // A column qualifier: the table name becomes an alias, which has no database.
         if pieces.is(at + 1, TokenKind::Dot) {
             return Edit { pieces: at - 2..at, text: Vec::new() };
         }
@@ -43,13 +43,13 @@ pub(crate) fn with_other_names(pieces: &Pieces<'_>, catalog: &Catalog) -> String
     String::from_utf8_lossy(&text).into_owned()
 }
 
-/// Refuses to write out a definition that names one.
+/// Refuses to inline a definition that references a shadowed table.
 pub(super) fn refuse(pieces: &Pieces<'_>, catalog: &Catalog) -> Result<(), Refusal> {
     named(pieces, catalog).next().map_or(Ok(()), |(at, TableName { database, .. })| {
         let name = pieces.identifier(at).unwrap_or_default();
         Err(Refusal::not_supported(
-            format!("a view reads '{database}.{name}', behind a temporary table of that name"),
-            "give the temporary table another name",
+            format!("a view reads '{database}.{name}', which is hidden by a temporary table"),
+            "use another name for the temporary table",
         ))
     })
 }

@@ -1,4 +1,5 @@
-//! UPDATE and DELETE of a view within a join: each view of one table gives way to that table, under the view's name.
+//! Multiple-table UPDATE and DELETE on views: each single-table view becomes its aliased base
+//! table.
 
 use super::{
     Reading,
@@ -15,7 +16,7 @@ use crate::{
 use shardline_model::sql::quote_identifier;
 use sqlparser::ast::Statement;
 
-/// The statement on the views' tables. None where it changes no view, or a name could come to mean something else.
+/// Rewrites the statement onto base tables. None if it changes no view or a name could be rebound.
 pub(super) fn merged(
     pieces: &Pieces<'_>,
     statement: &Statement,
@@ -51,7 +52,7 @@ pub(super) fn merged(
     for name in assigned(statement)? {
         let parts = name.0.iter().map(|part| Some(part.as_ident()?.value.as_str()));
         let text = column(&facts, &views, &parts.collect::<Option<Vec<_>>>()?);
-        // What a view computes stands in parentheses.
+        // A computed view column is parenthesized, and cannot be assigned.
         edits.push(Edit {
             pieces: place(name)?,
             text: text.filter(|text| !text.starts_with(b"("))?,
@@ -65,7 +66,7 @@ pub(super) fn merged(
     Some(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
-/// What stands for a column. It has its table's name, since the views' tables may have more columns than they show.
+/// Returns a column's replacement, qualified because base tables may have columns that views hide.
 fn column(facts: &Facts, views: &[(usize, Written)], parts: &[&str]) -> Option<Vec<u8>> {
     let bound = facts.column(0, parts)?;
     if let Some((_, view)) = views.iter().find(|(instance, _)| *instance == bound.instance) {

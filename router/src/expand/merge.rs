@@ -1,5 +1,5 @@
-//! Plain views as part of a plain SELECT: their tables stand in its FROM, their conditions in its WHERE, and their
-//! columns' expressions wherever it names them. None wherever a name could come to mean something else.
+//! Merges simple views into a simple SELECT: their tables join its FROM, their conditions its
+//! WHERE, and their expressions replace column references. Gives up if a name could be rebound.
 
 use super::{
     Reading,
@@ -31,7 +31,7 @@ use std::{
     sync::Arc,
 };
 
-/// One SELECT over tables, without any other in it.
+/// A single SELECT over tables, without subqueries.
 struct Plain<'a> {
     pieces: &'a Pieces<'a>,
     query: &'a Query,
@@ -52,7 +52,7 @@ impl<'a> Plain<'a> {
         let SetExpr::Select(select) = query.body.as_ref() else { return None };
         let shape = shape::of(pieces)?;
         let facts = bind::bind(statement, pieces, catalog, database).ok()?;
-        // Columns that USING joins are one column outside.
+        // USING and NATURAL joins coalesce their join columns.
         let joined = |index| pieces.is_any_word(index, &["USING", "NATURAL"]);
         let understood = query.with.is_none()
             && facts.selects == 1
@@ -71,7 +71,7 @@ impl<'a> Plain<'a> {
         Some(Self { pieces, query, select, shape, facts, items })
     }
 
-    /// What stands behind FROM.
+    /// Returns the pieces of the FROM clause, without the keyword.
     fn from(&self) -> Range<usize> {
         let condition = self.shape.condition.as_ref().map(|condition| condition.start - 1);
         self.shape.list_end + 1..condition.unwrap_or(self.shape.filter_end)
@@ -81,7 +81,7 @@ impl<'a> Plain<'a> {
         self.facts.instances.get(instance)?.table.as_ref()
     }
 
-    /// The alias that stands for this name behind FROM and WHERE.
+    /// Returns the select item with this alias, which clauses after WHERE may refer to.
     fn aliased(&self, name: &str) -> Option<&Item> {
         let named =
             |item: &&Item| item.alias.as_deref().is_some_and(|alias| same_name(alias, name));
@@ -89,7 +89,7 @@ impl<'a> Plain<'a> {
     }
 }
 
-/// A view for one reference to it.
+/// The parts of a view's SELECT, rewritten for one reference to the view.
 pub(super) struct Written {
     pub(super) from: Vec<u8>,
     pub(super) condition: Option<Vec<u8>>,
@@ -98,15 +98,15 @@ pub(super) struct Written {
     pub(super) tables: Vec<Arc<Table>>,
 }
 
-/// What stands for one of a view's columns.
+/// The replacement expression for a view column.
 pub(super) struct Column {
     pub(super) text: Vec<u8>,
-    /// The column's name in its table, if it is one.
+    /// The base column's name; None for a computed column.
     pub(super) column: Option<String>,
 }
 
 impl Column {
-    /// Its text where a number would be the place of a column.
+    /// Returns the text in a form that cannot be mistaken for a column position.
     pub(super) fn as_key(&self) -> Vec<u8> {
         match self.text.iter().all(|byte| byte.is_ascii_digit() || b"()-".contains(byte)) {
             true => in_parentheses(&[&self.text, b"+0".as_slice()].concat()),
@@ -116,7 +116,7 @@ impl Column {
 }
 
 impl Written {
-    /// `select` names no views; `name` is what the statement calls the view.
+    /// Rewrites `select`, the view's fully inlined SELECT, for a reference called `name`.
     pub(super) fn of(select: &[u8], view: &Table, name: &str, catalog: &Catalog) -> Option<Self> {
         let pieces = Pieces::of(select, SqlMode::default()).ok()?;
         let parsed = parse::parse(&pieces).ok()?;
@@ -131,7 +131,7 @@ impl Written {
             && functions::calls(&pieces, 0..shape.list_end, &["RAND", "ROWNUM"]).is_none()
             && !windows
             && !has_aggregate(&pieces, 0..pieces.len());
-        // A number in ORDER BY is a column's place.
+        // A number in ORDER BY is a column position.
         let places = shape.order_by.iter().any(|key| {
             key.expr.len() == 1 && pieces.kind(key.expr.start).is_some_and(|kind| kind.is_literal())
         });
@@ -186,7 +186,7 @@ impl Written {
         })
     }
 
-    /// Whether NULL for all of its columns is what a join makes of a row that is missing.
+    /// Whether the view can be merged into the null-supplied side of an outer join.
     pub(super) fn may_be_missing(&self) -> bool {
         self.condition.is_none()
             && self.tables.len() == 1
@@ -208,7 +208,7 @@ fn named(text: &[u8], name: &str) -> Vec<u8> {
     [text, b" AS ", quote_identifier(name).as_bytes()].concat()
 }
 
-/// The statement with its views merged into it.
+/// Merges the views into the statement; None if that is not safe.
 pub(super) fn merged(
     pieces: &Pieces<'_>,
     statement: &Statement,
@@ -247,7 +247,7 @@ pub(super) fn merged(
     Some(Splicer { pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
-/// What stands in the place of each column's name.
+/// Returns the edits that replace each column reference.
 fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
     let mut edits = Vec::new();
     for Name { place: found, parts } in names(outer.query, outer.pieces)? {
@@ -258,7 +258,7 @@ fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
         };
         let is_key = outer.shape.order_by.iter().any(|key| key.expr == found);
         if alone.is_some() && is_key {
-            // ORDER BY means the alias.
+            // ORDER BY resolves to the alias.
             continue;
         }
         let Some(bound) = outer.facts.column(0, &parts) else {
@@ -270,7 +270,7 @@ fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
             }
             continue;
         };
-        // Servers choose between an alias and a column by rules of their own.
+        // Servers have their own rules for choosing between an alias and a column.
         let behind = found.start >= outer.shape.filter_end;
         if behind && alone.is_some_and(|(item, _)| item.kind != ItemKind::Column(bound)) {
             return None;
@@ -289,7 +289,7 @@ fn renamed(outer: &Plain<'_>, views: &[Option<Written>]) -> Option<Vec<Edit>> {
     Some(edits)
 }
 
-/// Stars that stand for a view's columns, and names for items that have lost theirs.
+/// Expands `*` over views, and aliases rewritten items so that they keep their names.
 fn items(outer: &Plain<'_>, views: &[Option<Written>], renamed: &[Edit]) -> Option<Vec<Edit>> {
     let mut edits = Vec::new();
     for (item, range) in outer.items.iter().zip(&outer.shape.items) {
@@ -312,7 +312,7 @@ fn items(outer: &Plain<'_>, views: &[Option<Written>], renamed: &[Edit]) -> Opti
             }
             _ if item.alias.is_some() || !changed => {}
             ItemKind::Column(bound) => {
-                // A view's column is called as the view calls it, a table's as the statement does.
+                // A view column keeps the view's spelling, a table column the statement's.
                 let of_view = views.get(bound.instance).is_some_and(Option::is_some);
                 let name = match outer.facts.definition(*bound).filter(|_| of_view) {
                     Some(column) => column.name.as_str().into(),
@@ -327,7 +327,7 @@ fn items(outer: &Plain<'_>, views: &[Option<Written>], renamed: &[Edit]) -> Opti
     Some(edits)
 }
 
-/// The views' conditions beside the statement's own, and the order of a view that is read alone.
+/// Adds the views' conditions to WHERE, and the ORDER BY of a view that is the only table.
 fn conditions(outer: &Plain<'_>, views: &[Option<Written>]) -> Vec<Edit> {
     let shape = &outer.shape;
     let end = shape.filter_end;
@@ -356,7 +356,7 @@ fn conditions(outer: &Plain<'_>, views: &[Option<Written>]) -> Vec<Edit> {
     edits
 }
 
-/// A column's name.
+/// A column reference.
 pub(super) struct Name {
     pub(super) place: Range<usize>,
     parts: Vec<String>,
@@ -368,7 +368,7 @@ impl Name {
     }
 }
 
-/// All names of columns in expressions.
+/// Collects all column references in expressions.
 pub(super) fn names(statement: &impl Walk, pieces: &Pieces<'_>) -> Option<Vec<Name>> {
     let mut names = Names { pieces, found: Vec::new() };
     statement.walk(&mut names).is_continue().then_some(names.found)

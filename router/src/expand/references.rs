@@ -1,4 +1,4 @@
-//! Where a statement reads views, and where only a common table expression has a view's name.
+//! Finds the view references in a statement, skipping CTEs that share a view's name.
 
 use crate::{
     bind::find_table,
@@ -18,14 +18,14 @@ use std::{
 /// A view in FROM.
 #[derive(Clone, Debug)]
 pub(crate) struct Reference {
-    /// The pieces of its name.
+    /// The pieces of the view name.
     pub(crate) name: Range<usize>,
     /// The piece of its alias.
     pub(crate) alias: Option<usize>,
     pub(crate) view: Arc<Table>,
 }
 
-/// All views that a statement reads, in the order of its text.
+/// Returns all view references of a statement, in source order.
 pub(crate) fn references(
     statement: &Statement,
     pieces: &Pieces<'_>,
@@ -33,7 +33,7 @@ pub(crate) fn references(
     catalog: &Catalog,
 ) -> Vec<Reference> {
     let mut finder = Finder { pieces, database, catalog, queries: Vec::new(), found: Vec::new() };
-    // It never breaks off.
+    // This visitor never breaks.
     let _ = statement.walk(&mut finder);
     finder.found.sort_by_key(|reference| reference.name.start);
     finder.found
@@ -45,7 +45,7 @@ pub(super) fn place(name: &ObjectName) -> Option<Range<usize>> {
     Some(piece(name.0.first()?)?..piece(name.0.last()?)? + 1)
 }
 
-/// The view that a name means outside of queries.
+/// Resolves a name to a view, ignoring CTEs.
 pub(super) fn view_named(
     name: &ObjectName,
     database: Option<&str>,
@@ -65,16 +65,16 @@ struct Finder<'a> {
     pieces: &'a Pieces<'a>,
     database: Option<&'a str>,
     catalog: &'a Catalog,
-    /// The queries around the place, with what WITH names in them.
+    /// The CTE names of each enclosing query, innermost last.
     queries: Vec<Names>,
     found: Vec<Reference>,
 }
 
-/// The common table expressions of one query, in lower case. Each sees those before it; with RECURSIVE all.
+/// The lowercase CTE names of one query. Each CTE sees earlier ones, or all with RECURSIVE.
 #[derive(Default)]
 struct Names {
     seen: Vec<String>,
-    /// Those whose own queries are still to come: they are the first queries inside.
+    /// CTEs not yet visited; their bodies are the next nested queries.
     coming: VecDeque<String>,
 }
 
@@ -126,7 +126,7 @@ impl Visitor for Finder<'_> {
     }
 }
 
-/// The views of a query that is not understood; None where its words do not tell.
+/// Finds the view references of an unparsed query from its tokens; None if they are ambiguous.
 pub(crate) fn references_by_words(
     pieces: &Pieces<'_>,
     database: Option<&str>,

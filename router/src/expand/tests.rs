@@ -1,4 +1,4 @@
-//! What statements with views become.
+//! Tests of view inlining.
 
 use super::*;
 use crate::planner::tests::catalog::{catalog, columns};
@@ -93,7 +93,7 @@ fn plain_views_become_part_of_the_statement() {
         "SELECT (`named`.`balance` * 2) AS `twice` , (`named`.`balance` * 2) + 1 AS `twice + 1` FROM \
          `bank`.`accounts` `named` WHERE `named`.`id` = 7 ORDER BY (`named`.`balance` * 2)",
     );
-    // A view of a view; what is not the view's stays hidden.
+    // A nested view; columns that the view omits stay hidden.
     check(
         "SELECT id FROM richest",
         "SELECT `richest`.`id` AS `id` FROM `bank`.`accounts` `richest` WHERE (( `richest`.`id` < 100 ) AND \
@@ -110,7 +110,7 @@ fn joined_views_keep_their_tables_together() {
          `bank`.`accounts` `m$2` on( `m$2`.`id` = `m$1`.`account_id` ))) JOIN currencies c ON c.name = `m$2`.`owner` \
          WHERE (`m$1`.`amount` > 0)",
     );
-    // Read alone, its order is the statement's.
+    // When the view is the only table, its ORDER BY applies to the statement.
     assert!(written("SELECT id FROM moves").ends_with("order by `moves$1`.`id`"));
     assert!(!written("SELECT count(*) FROM moves").contains("order by"));
 }
@@ -122,7 +122,7 @@ fn other_views_become_derived_tables() {
         "SELECT sums.n FROM (select `bank`.`accounts`.`owner` AS `owner`,count(0) AS `n` from `bank`.`accounts` \
          group by `bank`.`accounts`.`owner`) AS `sums` WHERE sums.owner = 'x'",
     );
-    // Where rows may be missing a condition of the view would have to stand elsewhere.
+    // In an outer join, the view's condition cannot move to WHERE.
     assert!(
         written("SELECT * FROM accounts a LEFT JOIN rich r ON r.id = a.id").contains("(select")
     );
@@ -133,13 +133,13 @@ fn other_views_become_derived_tables() {
         "{named}"
     );
     assert!(written("INSERT INTO audit SELECT id, owner FROM rich").contains("(select"));
-    // An alias that means another column to some.
+    // An alias that servers may resolve to a different column.
     assert!(written("SELECT id AS owner, owner AS x FROM rich GROUP BY owner").contains("(select"));
 }
 
 #[test]
 fn names_of_with_are_no_views() {
-    let none = "1235: a view stands where its SELECT cannot stand";
+    let none = "1235: the view cannot be inlined at this position in the statement";
     check("WITH rich AS (SELECT 1 AS id) SELECT id FROM rich", none);
     check(
         "WITH RECURSIVE rich AS (SELECT 1 AS id UNION SELECT id + 1 FROM rich WHERE id < 3) SELECT id FROM rich",

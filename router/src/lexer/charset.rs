@@ -1,7 +1,7 @@
-//! Character sets by name: which words after an underscore are introducers, and which
-//! sets a client must not use because their multi-byte characters hold ASCII bytes.
+//! Character set names: which are valid introducers, and which are unsafe for clients because their
+//! multibyte characters contain ASCII bytes.
 
-/// Character sets that servers know, in order.
+/// Character sets that the servers support, sorted.
 const KNOWN: &[&str] = &[
     "armscii8", "ascii", "big5", "binary", "cp1250", "cp1251", "cp1256", "cp1257", "cp850",
     "cp852", "cp866", "cp932", "dec8", "eucjpms", "euckr", "gb18030", "gb2312", "gbk", "geostd8",
@@ -15,16 +15,15 @@ pub fn is_known(name: &[u8]) -> bool {
     KNOWN.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name))
 }
 
-/// Those of the others that clients may use all the same, since proxies bring what they send to UTF-8.
+/// ASCII-unsafe character sets that are allowed because the proxy converts them to UTF-8.
 const BROUGHT_TO_UTF8: [&str; 3] = ["cp932", "gb18030", "gbk"];
 
-/// Whether a client may write statements in this character set.
+/// Whether a client may send statements in this character set.
 pub fn may_write(name: &str) -> bool {
     is_ascii_safe(name) || BROUGHT_TO_UTF8.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// Whether statements in this character set can be read byte by byte: no byte below 0x80
-/// is part of a longer character.
+/// Whether no multibyte character contains a byte below 0x80, so text can be scanned bytewise.
 pub fn is_ascii_safe(name: &str) -> bool {
     !matches!(
         name.to_ascii_lowercase().as_str(),

@@ -1,32 +1,32 @@
-//! Literals: where they are in a text, and their values.
+//! Locations and values of literals.
 
 use crate::lexer::{Scanner, Span, SqlMode, TokenKind};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_model::key::Literal;
 use std::borrow::Cow;
 
-/// A literal's place in a text. A string with an introducer or with adjacent parts
-/// (`'a' 'b'`) is one literal, from the introducer to the last part.
+/// The location of a literal. A string with an introducer or with adjacent parts (`'a' 'b'`) is one
+/// literal, from the introducer to the last part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LiteralSpan {
-    /// Where it is.
+    /// The literal's byte range.
     pub span: Span,
-    /// What it is.
+    /// The literal's kind.
     pub kind: LiteralKind,
     /// The index of its first token.
     pub token: u32,
 }
 
-/// What a literal is. Signs are operators, NULL, TRUE and FALSE are words.
+/// The kind of a literal. Signs are operators; NULL, TRUE and FALSE are words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LiteralKind {
-    /// Digits.
+    /// An unsigned integer.
     Integer,
-    /// Digits with a point.
+    /// A number with a decimal point.
     Decimal,
     /// A number with an exponent.
     Float,
-    /// A string, perhaps of several parts.
+    /// A string, possibly of several adjacent parts.
     String,
     /// `N'..'`.
     National,
@@ -39,8 +39,8 @@ pub enum LiteralKind {
 }
 
 impl LiteralSpan {
-    /// Its value; None when it is too large for its kind, or when its character set
-    /// (that of an introducer) is not one in which ASCII is ASCII.
+    /// Evaluates the literal. None if it is too large for its kind, or if it cannot be decoded in
+    /// its introducer's character set.
     pub fn value<'a>(&self, sql: &'a [u8], mode: SqlMode) -> Option<Literal<'a>> {
         let text = self.span.of(sql);
         match self.kind {
@@ -60,7 +60,7 @@ fn ascii(text: &[u8]) -> Option<Cow<'_, str>> {
     std::str::from_utf8(text).ok().map(Cow::Borrowed)
 }
 
-/// An integer of more digits than i128 holds is a decimal, as on the server.
+/// Parses an integer. One that overflows i128 becomes a decimal, as on the server.
 fn integer(text: &[u8]) -> Literal<'_> {
     let text = String::from_utf8_lossy(text);
     match text.parse() {
@@ -132,8 +132,7 @@ fn bits(text: &[u8]) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-/// The value of a string token, or of several with whitespace and comments between them.
-/// `text` starts with a quote.
+/// Decodes a string token, or several adjacent ones. `text` must start with a quote.
 pub fn unquote(text: &[u8], mode: SqlMode) -> Cow<'_, [u8]> {
     let Some(&quote) = text.first() else { return Cow::Borrowed(text) };
     let escapes = !mode.no_backslash_escapes;
@@ -154,7 +153,7 @@ pub fn unquote(text: &[u8], mode: SqlMode) -> Cow<'_, [u8]> {
     Cow::Owned(value)
 }
 
-/// Appends the value of one string token, quotes included.
+/// Appends the value of one string token; `token` includes its quotes.
 fn unescape(token: &[u8], escapes: bool, value: &mut Vec<u8>) {
     let quote = token[0];
     let mut bytes = token[1..token.len() - 1].iter().copied();

@@ -1,25 +1,25 @@
-//! What of the session decides how text is read.
+//! The session settings that affect tokenizing and parsing.
 
-/// The parts of `sql_mode` (and the server's version and the character sets) that change how text is read.
+/// The `sql_mode` flags, server version and character sets that affect how SQL is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SqlMode {
     /// `"x"` is an identifier.
     pub ansi_quotes: bool,
-    /// A backslash in a string is a backslash.
+    /// A backslash in a string is not an escape character.
     pub no_backslash_escapes: bool,
     /// `||` concatenates.
     pub pipes_as_concat: bool,
-    /// Whitespace may stand between a function's name and its parenthesis.
+    /// Whitespace is allowed between a function name and its parenthesis.
     pub ignore_space: bool,
     /// NOT binds like `!`.
     pub high_not_precedence: bool,
-    /// 0 in an AUTO_INCREMENT column is 0 and not the next number.
+    /// Inserting 0 into an AUTO_INCREMENT column stores 0 instead of generating an id.
     pub no_auto_value_on_zero: bool,
-    /// The oldest server's version as executable comments write it, such as 101100.
+    /// The oldest server's version, in executable-comment form such as 101100.
     pub server_version: u32,
-    /// Strings are in UTF-8, and are compared as such. Otherwise only ASCII ones are understood.
+    /// Strings are in UTF-8 and compared as such. Otherwise only ASCII strings are evaluated.
     pub utf8: bool,
-    /// Names are in UTF-8, as the catalog has them.
+    /// Identifiers are in UTF-8, as in the catalog.
     pub utf8_names: bool,
 }
 
@@ -39,14 +39,14 @@ impl Default for SqlMode {
     }
 }
 
-/// A mode under which this lexer cannot read text.
+/// An `sql_mode` that this lexer does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("sql_mode {0} changes the grammar and is not supported")]
 pub struct SqlModeError(pub String);
 
 impl SqlMode {
-    /// The mode of a session that has set none, in front of servers that greet like this: `10.11.19-MariaDB`, `9.7.4`.
-    /// MariaDB may write `5.5.5-` before its own version.
+    /// Returns the default mode for a server version string such as `10.11.19-MariaDB` or `9.7.4`.
+    /// MariaDB may prefix its version with `5.5.5-`.
     pub fn of_server(greeting: &str) -> Self {
         let version = greeting.strip_prefix("5.5.5-").unwrap_or(greeting);
         let mut numbers = version.split(|letter: char| !letter.is_ascii_digit());
@@ -60,13 +60,12 @@ impl SqlMode {
         }
     }
 
-    /// Whether the servers are MariaDB's, whose versions begin with 10.
+    /// Whether the servers are MariaDB, whose major version is 10 or higher.
     pub fn is_mariadb(self) -> bool {
         self.server_version >= 100_000
     }
 
-    /// Reads the text form, such as `ANSI_QUOTES,STRICT_TRANS_TABLES`. Names that do not
-    /// matter to the lexer are passed over.
+    /// Parses a value such as `ANSI_QUOTES,STRICT_TRANS_TABLES`, ignoring irrelevant modes.
     pub fn parse(text: &str) -> Result<Self, SqlModeError> {
         let mut mode = Self::default();
         for name in text.split(',').map(str::trim) {
@@ -90,7 +89,7 @@ impl SqlMode {
         Ok(mode)
     }
 
-    /// As [`Self::parse`]; what `sql_mode` does not decide stays as it is.
+    /// Like [`Self::parse`], but keeps the server version and character set flags.
     ///
     /// # Errors
     /// The mode changes the grammar.
@@ -99,8 +98,8 @@ impl SqlMode {
         Ok(Self { server_version, utf8, utf8_names, ..Self::parse(text)? })
     }
 
-    /// Whether an executable comment of this version is executed: MariaDB leaves out
-    /// what it takes for newer MySQL syntax, unless the comment is its own (`/*M!`).
+    /// Whether the server executes a comment with this version. MariaDB skips versions that it
+    /// regards as newer MySQL syntax, unless the comment is its own (`/*M!`).
     pub(crate) fn executes(self, version: u32, own: bool) -> bool {
         let mariadb = self.is_mariadb();
         if version > self.server_version || (own && !mariadb) {

@@ -1,13 +1,12 @@
-//! The scanner: one token at a time, shared by the tokenizer and the digest so that the
-//! two can never disagree. The rules are those of the server's lexer; where it would
-//! stop with a syntax error, this one stops with a [`LexError`].
+//! Scans one token at a time. The tokenizer and the digest share it, so they cannot disagree. It
+//! follows the server's lexer and returns a [`LexError`] where that would report a syntax error.
 
 use crate::lexer::{
     Comment, CommentKind, LexError, SQL_BYTES_MAX, Span, SqlMode, Token, TokenKind, charset,
 };
 use memchr::{memchr, memchr2, memmem};
 
-/// What a byte can start or be.
+/// Byte class flags.
 const IDENT: u8 = 1;
 const DIGIT: u8 = 2;
 const SPACE: u8 = 4;
@@ -34,14 +33,13 @@ fn has(byte: u8, class: u8) -> bool {
     CLASS[byte as usize] & class != 0
 }
 
-/// A position in a text.
 pub(crate) struct Scanner<'a> {
     sql: &'a [u8],
     position: usize,
     mode: SqlMode,
     /// Start of the executable comment that is open.
     executable: Option<usize>,
-    /// The next token is an identifier whatever it looks like: it follows a dot directly.
+    /// The next token directly follows a dot, so it is always an identifier.
     after_dot: bool,
     /// Where the last unquoted word ends: a dot there is a separator, not a decimal point.
     word_end: usize,
@@ -64,7 +62,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// The byte at an offset from the position; 0 after the end, as the server reads it.
+    /// Returns the byte at `offset` from the position; 0 past the end, as in the server.
     #[inline]
     fn peek(&self, offset: usize) -> u8 {
         self.sql.get(self.position + offset).copied().unwrap_or(0)
@@ -148,9 +146,9 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Goes behind the comment's end; `nested` comments are one level deep at most.
+    /// Skips past the end of a comment. `nested` allows one level of nested comments.
     fn consume_comment(&mut self, start: usize, nested: bool) -> Result<(), LexError> {
-        let open = LexError::Unterminated { what: "the comment", at: start };
+        let open = LexError::Unterminated { what: "comment", at: start };
         loop {
             let rest = &self.sql[self.position..];
             if !nested {
@@ -172,14 +170,14 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The next token; the position must be behind whitespace and comments.
+    /// Returns the next token. Whitespace and comments must already be skipped.
     // Every statement's digest calls this for each token, and the compiler does not inline it.
     #[inline(always)]
     pub(crate) fn token(&mut self) -> Result<Option<Token>, LexError> {
         let start = self.position;
         let Some(&byte) = self.sql.get(start) else {
             return match self.executable {
-                Some(at) => Err(LexError::Unterminated { what: "the comment", at }),
+                Some(at) => Err(LexError::Unterminated { what: "comment", at }),
                 None => Ok(None),
             };
         };
@@ -223,7 +221,7 @@ impl<'a> Scanner<'a> {
         match byte {
             b'n' | b'N' => {
                 self.position += 1;
-                self.string(b'\'', "the string")?;
+                self.string(b'\'', "string")?;
                 Ok(TokenKind::NationalString)
             }
             b'x' | b'X' => {
@@ -283,7 +281,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// `0x..` and `0b..`; an identifier when other letters follow.
+    /// Scans `0x..` or `0b..`, or an identifier if other characters follow.
     fn prefixed_number(&mut self, start: usize) -> TokenKind {
         let hex = self.peek(1) == b'x';
         let rest = &self.sql[start + 2..];
@@ -296,7 +294,7 @@ impl<'a> Scanner<'a> {
         if hex { TokenKind::Hex } else { TokenKind::Bit }
     }
 
-    /// What follows the point of a number.
+    /// Scans the part of a number after the decimal point.
     fn fraction(&mut self, start: usize) -> Result<TokenKind, LexError> {
         self.skip_class(DIGIT);
         if !matches!(self.peek(0), b'e' | b'E') {
@@ -311,7 +309,7 @@ impl<'a> Scanner<'a> {
         Ok(TokenKind::Float)
     }
 
-    /// Goes behind a string or quoted identifier whose opening quote is at the position.
+    /// Skips a string or quoted identifier whose opening quote is at the position.
     #[inline]
     fn quoted(&mut self, quote: u8, escapes: bool, what: &'static str) -> Result<(), LexError> {
         let at = self.position;
@@ -339,7 +337,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn identifier(&mut self, quote: u8) -> Result<(), LexError> {
-        self.quoted(quote, false, "the quoted identifier")
+        self.quoted(quote, false, "quoted identifier")
     }
 
     #[inline]
@@ -347,11 +345,11 @@ impl<'a> Scanner<'a> {
         use TokenKind::*;
         match byte {
             b'\'' => {
-                self.string(b'\'', "the string")?;
+                self.string(b'\'', "string")?;
                 return Ok(String);
             }
             b'"' if !self.mode.ansi_quotes => {
-                self.string(b'"', "the string")?;
+                self.string(b'"', "string")?;
                 return Ok(String);
             }
             b'`' | b'"' => {
@@ -436,7 +434,7 @@ impl<'a> Scanner<'a> {
                 if quote == b'"' && self.mode.ansi_quotes {
                     self.identifier(quote)?;
                 } else {
-                    self.string(quote, "the variable's name")?;
+                    self.string(quote, "variable name")?;
                 }
                 Ok(TokenKind::UserVariable)
             }

@@ -1,5 +1,4 @@
-//! Tokens and where they are. A token holds no text: it is a kind and a span of the
-//! statement's bytes.
+//! Token types. A token holds no text, only a kind and a byte span in the statement.
 
 use crate::lexer::SqlMode;
 use std::{borrow::Cow, ops::Deref, ops::Range};
@@ -14,12 +13,12 @@ pub struct Span {
 }
 
 impl Span {
-    /// As a range of indexes.
+    /// Converts the span to an index range.
     pub fn range(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }
 
-    /// Its bytes in `sql`.
+    /// Returns the span's bytes in `sql`.
     pub fn of(self, sql: &[u8]) -> &[u8] {
         &sql[self.range()]
     }
@@ -28,17 +27,16 @@ impl Span {
 /// One token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// What it is.
+    /// The token's kind.
     pub kind: TokenKind,
-    /// Where it is.
+    /// The token's byte range.
     pub span: Span,
 }
 
-/// What a token is. Keywords are words: which words are reserved is the parser's matter.
+/// The kind of a token. Keywords are plain words; the parser decides which are reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TokenKind {
-    /// An unquoted identifier or keyword; may start with digits or hold `$` and bytes
-    /// from 0x80.
+    /// An unquoted identifier or keyword; may start with digits and contain `$` or bytes >= 0x80.
     Word,
     /// `` `x` ``, or `"x"` under ANSI_QUOTES.
     QuotedIdentifier,
@@ -50,13 +48,13 @@ pub enum TokenKind {
     Hex,
     /// `b'01'` or `0b01`.
     Bit,
-    /// Digits.
+    /// An unsigned integer.
     Integer,
-    /// Digits with a point.
+    /// A number with a decimal point.
     Decimal,
     /// A number with an exponent.
     Float,
-    /// `_utf8mb4` and its kin: an underscore and a known character set.
+    /// An underscore followed by a character set name, such as `_utf8mb4`.
     Introducer,
     /// `@name`, `` @`name` ``, `@'name'`; also the host part of an account.
     UserVariable,
@@ -151,40 +149,40 @@ impl TokenKind {
 /// A comment, or one end of an executable comment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Comment {
-    /// What it is.
+    /// The comment's kind.
     pub kind: CommentKind,
-    /// The whole of it, with its markers.
+    /// The comment's byte range, including its delimiters.
     pub span: Span,
-    /// How many tokens stand before it.
+    /// Number of tokens before the comment.
     pub before_token: u32,
 }
 
-/// What a comment is.
+/// The kind of a comment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommentKind {
-    /// `-- x` or `# x`, without the line's end.
+    /// `-- x` or `# x`, without the line terminator.
     Line,
     /// `/* x */`.
     Block,
     /// `/*!999999 x */` and other executable comments that the server skips.
     Skipped {
-        /// The version it names.
+        /// The minimum server version in the comment.
         version: u32,
-        /// What is between the version and the end.
+        /// The bytes between the version and the closing `*/`.
         content: Span,
     },
     /// `/*!`, `/*!40101`, `/*M!100100` whose content the server executes.
     ExecutableStart,
-    /// The `*/` of such a comment.
+    /// The closing `*/` of an executed comment.
     ExecutableEnd,
 }
 
 /// The tokens of one text.
 #[derive(Clone, Debug)]
 pub struct Tokens<'a> {
-    /// The text.
+    /// The SQL text.
     pub sql: &'a [u8],
-    /// How it was read.
+    /// The mode used to tokenize it.
     pub mode: SqlMode,
     /// The tokens in order.
     pub tokens: Vec<Token>,
@@ -200,7 +198,7 @@ impl Deref for Tokens<'_> {
     }
 }
 
-/// Whether it is a name with other than ASCII characters.
+/// Whether a token is an identifier with non-ASCII characters.
 fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
     matches!(kind, TokenKind::Word | TokenKind::QuotedIdentifier) && !text.is_ascii()
 }
@@ -216,19 +214,19 @@ impl<'a> Tokens<'a> {
         self.tokens.get(index).map_or(&[], |token| token.span.of(self.sql))
     }
 
-    /// Whether token `index` is this unquoted word, without regard to case.
+    /// Whether token `index` is this unquoted word, ignoring case.
     pub fn is_keyword(&self, index: usize, keyword: &str) -> bool {
         self.tokens.get(index).is_some_and(|token| is_keyword(self.sql, *token, keyword))
     }
 
-    /// Whether a name has letters in a character set that is not understood.
+    /// Whether an identifier has non-ASCII characters in a character set other than UTF-8.
     pub(crate) fn has_encoded_names(&self) -> bool {
         !self.mode.utf8_names
             && !self.sql.is_ascii()
             && self.tokens.iter().any(|token| is_encoded_name(token.kind, token.span.of(self.sql)))
     }
 
-    /// The identifier that token `index` names, unquoted; None when it is none or not UTF-8.
+    /// Returns token `index` as an unquoted identifier; None if it is not one or not UTF-8.
     pub fn identifier(&self, index: usize) -> Option<Cow<'a, str>> {
         let token = self.tokens.get(index)?;
         let text = token.span.of(self.sql);
@@ -259,7 +257,7 @@ impl<'a> Tokens<'a> {
     }
 }
 
-/// Whether `token` is this unquoted word, without regard to case.
+/// Whether `token` is this unquoted word, ignoring case.
 pub fn is_keyword(sql: &[u8], token: Token, keyword: &str) -> bool {
     token.kind == TokenKind::Word && token.span.of(sql).eq_ignore_ascii_case(keyword.as_bytes())
 }

@@ -1,8 +1,8 @@
-//! The lines and fields of a file for LOAD DATA, cut where a server cuts them. Bytes come in any pieces.
+//! Splits a LOAD DATA file into lines and fields as a server does. Input may arrive in any chunks.
 
 use std::{borrow::Cow, ops::Range};
 
-/// How a file is written: FIELDS and LINES.
+/// A file's format: the FIELDS and LINES options.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format {
     /// FIELDS TERMINATED BY; never empty.
@@ -11,11 +11,11 @@ pub struct Format {
     pub quote: Option<u8>,
     /// FIELDS ESCAPED BY.
     pub escape: Option<u8>,
-    /// LINES STARTING BY; what stands before it is skipped.
+    /// LINES STARTING BY; anything before it is skipped.
     pub lines_start: Vec<u8>,
     /// LINES TERMINATED BY; never empty, and not the same as `fields_end`.
     pub lines_end: Vec<u8>,
-    /// How many fields of a line are read. What is left of it ends at the next `lines_end`, quoted or not.
+    /// Number of fields to read. The rest of a line ends at the next `lines_end`, even in quotes.
     pub fields: usize,
 }
 
@@ -32,33 +32,33 @@ impl Default for Format {
     }
 }
 
-/// A file that is coming in.
+/// Incremental line splitter for a file that is being received.
 #[derive(Debug)]
 pub struct Lines {
     format: Format,
     bytes: Vec<u8>,
-    /// Up to here lines were taken.
+    /// Offset in `bytes` of the first unconsumed byte.
     taken: usize,
-    /// Nothing comes after `bytes`.
+    /// The end of the file has been received.
     whole: bool,
-    /// Lines to leave out.
+    /// Number of lines still to skip.
     skipped: u64,
-    /// Lines that were taken.
+    /// Number of lines returned so far.
     number: u64,
     fields: Vec<Field>,
 }
 
-/// A line, with the start and the end that it is written with.
+/// One line, including its prefix and terminator.
 #[derive(Clone, Copy, Debug)]
 pub struct Line<'a> {
-    /// Its number, from 1 on; lines that were left out do not count.
+    /// One-based line number, not counting skipped lines.
     pub number: u64,
     format: &'a Format,
     bytes: &'a [u8],
     fields: &'a [Field],
 }
 
-/// Where a field stands in its line, quotes included.
+/// A field's byte range in its line, including quotes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Field {
     place: Range<usize>,
@@ -68,7 +68,7 @@ struct Field {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quoted {
     No,
-    /// The file ended before the second quote: the first one belongs to the value.
+    /// The file ended before the closing quote, so the opening quote is part of the value.
     Half,
     Yes,
 }
@@ -81,12 +81,12 @@ enum End {
     File,
 }
 
-/// More bytes must come first.
+/// More input is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct More;
 
 impl Lines {
-    /// A file that is written so, without its first `skipped` lines.
+    /// Creates a splitter that skips the first `skipped` lines.
     pub fn new(format: Format, skipped: u64) -> Self {
         Self {
             format,
@@ -99,29 +99,29 @@ impl Lines {
         }
     }
 
-    /// The next bytes of the file.
+    /// Appends the next chunk of the file.
     pub fn add(&mut self, bytes: &[u8]) {
         self.bytes.drain(..self.taken);
         self.taken = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// The file has ended.
+    /// Marks the end of the file.
     pub fn end(&mut self) {
         self.whole = true;
     }
 
-    /// Bytes that no line was made of yet.
+    /// Number of buffered bytes not yet returned as a line.
     pub fn waiting(&self) -> usize {
         self.bytes.len() - self.taken
     }
 
-    /// How many lines were taken.
+    /// Number of lines returned so far.
     pub fn taken(&self) -> u64 {
         self.number
     }
 
-    /// The next line. None when its end has not come yet, and at the end of the file.
+    /// Returns the next line; None if it is still incomplete or the file has ended.
     pub fn next_line(&mut self) -> Option<Line<'_>> {
         while self.skipped > 0 {
             let mut scan = self.scan();
@@ -140,7 +140,7 @@ impl Lines {
         let start = match found {
             Ok(Some(start)) => start,
             Ok(None) => {
-                // What is left has no start.
+                // The remainder contains no line prefix.
                 self.taken = self.bytes.len();
                 return None;
             }
@@ -162,7 +162,7 @@ impl Lines {
     }
 }
 
-/// A position behind the lines that were taken.
+/// A scan position within the unconsumed bytes.
 struct Scan<'a> {
     format: &'a Format,
     bytes: &'a [u8],
@@ -171,12 +171,12 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// The fields of one line, counted from where it starts, which is returned; None is the end of the file.
+    /// Scans one line and returns its start, to which `fields` are relative; None at end of file.
     fn line(&mut self, fields: &mut Vec<Field>) -> Result<Option<usize>, More> {
         let Some(start) = self.start()? else { return Ok(None) };
         loop {
             if self.at == self.bytes.len() {
-                // A file that ends behind a separator has no field there.
+                // A separator at the end of the file does not start a field.
                 return match (self.whole, fields.is_empty()) {
                     (false, _) => Err(More),
                     (true, true) => Ok(None),
@@ -196,7 +196,7 @@ impl Scan<'_> {
         }
     }
 
-    /// Goes behind `lines_start`, and says where it stood.
+    /// Skips past the next `lines_start` and returns its offset.
     fn start(&mut self) -> Result<Option<usize>, More> {
         let wanted = &self.format.lines_start;
         if wanted.is_empty() {
@@ -233,7 +233,7 @@ impl Scan<'_> {
                         self.at += 2;
                         continue;
                     }
-                    // A quote that is no escape.
+                    // A quote that does not act as an escape.
                     Some(_) => {}
                 }
             }
@@ -279,7 +279,7 @@ impl Scan<'_> {
         if self.whole { Ok((field, End::File)) } else { Err(More) }
     }
 
-    /// Whether `word` stands there.
+    /// Whether `word` occurs at offset `at`.
     fn is(&self, at: usize, word: &[u8]) -> Result<bool, More> {
         let there = &self.bytes[at..];
         if there.len() < word.len() && !self.whole && word.starts_with(there) {
@@ -288,7 +288,7 @@ impl Scan<'_> {
         Ok(there.starts_with(word))
     }
 
-    /// Goes behind the end of the line, whatever is left of it.
+    /// Skips the rest of the line, including its terminator.
     fn rest(&mut self) -> Result<(), More> {
         let word = &self.format.lines_end;
         while let Some(&byte) = self.bytes.get(self.at) {
@@ -307,7 +307,7 @@ impl Scan<'_> {
 }
 
 impl<'a> Line<'a> {
-    /// A field's value; None when the line has fewer.
+    /// Returns a field's value; None if the line has too few fields.
     pub fn value(&self, field: usize) -> Option<Value<'a>> {
         let field = self.fields.get(field)?;
         let raw = &self.bytes[field.place.clone()];
@@ -321,7 +321,7 @@ impl<'a> Line<'a> {
         if raw.iter().any(special) {
             let mut plain = Vec::with_capacity(raw.len());
             let mut bytes = raw.iter().copied().peekable();
-            // The first quote of a field that has no second one.
+            // Keep the opening quote of an unterminated field.
             plain.extend(bytes.next_if(|_| field.quoted == Quoted::Half));
             while let Some(byte) = bytes.next() {
                 let doubled = Some(byte) == quote && bytes.peek() == Some(&byte);
@@ -344,7 +344,7 @@ impl<'a> Line<'a> {
         })
     }
 
-    /// Appends the line as it is, but with a number in place of a field.
+    /// Appends the line with one field replaced by `number`.
     pub fn copy_with(&self, field: usize, number: u64, text: &mut Vec<u8>) {
         let place = self.fields.get(field).map(|field| field.place.clone()).unwrap_or_default();
         text.extend_from_slice(&self.bytes[..place.start]);
@@ -352,7 +352,7 @@ impl<'a> Line<'a> {
         text.extend_from_slice(&self.bytes[place.end..]);
     }
 
-    /// Appends the line as it is, but with a number as one more field before the others.
+    /// Appends the line with `number` as an extra first field.
     pub fn copy_behind(&self, number: u64, text: &mut Vec<u8>) {
         let start = self.format.lines_start.len();
         text.extend_from_slice(&self.bytes[..start]);
@@ -361,7 +361,7 @@ impl<'a> Line<'a> {
         text.extend_from_slice(&self.bytes[start..]);
     }
 
-    /// Appends the line as it is.
+    /// Appends the line unchanged.
     pub fn copy(&self, text: &mut Vec<u8>) {
         text.extend_from_slice(self.bytes);
     }
@@ -370,9 +370,9 @@ impl<'a> Line<'a> {
 /// A field's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// `\N`, or the word NULL without quotes where there are such.
+    /// `\N`, or an unquoted NULL if the format has ENCLOSED BY.
     Null,
-    /// Its bytes, in the file's character set.
+    /// The unescaped bytes, in the file's character set.
     Text(Cow<'a, [u8]>),
 }
 
@@ -422,7 +422,7 @@ mod tests {
         values.iter().map(|value| (*value != "NULL").then(|| (*value).to_owned())).collect()
     }
 
-    /// Whatever pieces the bytes come in, the lines are the same.
+    /// Checks that the lines are the same however the input is chunked.
     fn check(format: &Format, skipped: u64, text: &[u8], expected: &[&[&str]]) {
         let expected: Vec<_> = expected.iter().map(|values| row(values)).collect();
         assert_eq!(read(format, skipped, &[text]), expected);

@@ -1,19 +1,19 @@
-//! Arguments that have more than a value: a type, or a character set. sqlparser knows few of these forms, and no plan
-//! depends on them.
+//! Hides the type or character set part of function arguments from sqlparser, which supports few of
+//! these forms. No plan depends on them.
 
 use crate::{lexer::TokenKind, parse::Pieces};
 use std::ops::Range;
 
-/// The functions that take such arguments.
+/// Functions whose arguments may have an AS or USING suffix.
 pub(super) const FUNCTIONS: &[&str] =
     &["CAST", "CHAR", "COLUMN_ADD", "COLUMN_CREATE", "COLUMN_GET", "WEIGHT_STRING"];
 
-/// What sqlparser must not see of a call that begins at `index`, the last first.
+/// Returns the ranges to hide in a call that starts at `index`, in reverse order.
 pub(super) fn left_out(pieces: &Pieces<'_>, index: usize) -> Vec<Range<usize>> {
     if !pieces.is(index + 1, TokenKind::LeftParen) || !pieces.is_any_word(index, FUNCTIONS) {
         return Vec::new();
     }
-    // CAST needs a type: its first word stays.
+    // CAST needs a type, so keep the type's first word.
     let kept = if pieces.is_word(index, "CAST") { 2 } else { 0 };
     let arguments = pieces.split_commas(index + 2..pieces.behind_parenthesis(index + 1) - 1);
     let more = |argument: Range<usize>| {

@@ -10,14 +10,14 @@ use sqlparser::keywords::Keyword;
 /// statement uses becomes resident memory.
 pub const STACK_BYTES: usize = 128 << 20;
 
-/// Deepest nesting of parentheses.
+/// Maximum nesting depth of parentheses.
 pub(super) const NESTING_MAX: usize = 64;
-/// Most operators and keywords on one path from the root of the tree to a leaf.
+/// Maximum number of operators and keywords on one path from the root of the tree to a leaf.
 const HEIGHT_MAX: usize = 20_000;
-/// Most tokens that are parsed.
+/// Maximum number of tokens to parse.
 const TOKENS_MAX: usize = 2_000_000;
 
-/// What is inside one pair of parentheses, or between CASE and END.
+/// One nesting level: a pair of parentheses, or CASE .. END.
 #[derive(Clone, Copy, Default)]
 struct Level {
     is_case: bool,
@@ -26,7 +26,7 @@ struct Level {
     /// Possible operators of the current list item, and the highest level nested in it.
     operators: usize,
     nested: usize,
-    /// The highest of the finished items.
+    /// The greatest height among the finished items.
     finished: usize,
 }
 
@@ -42,7 +42,7 @@ impl Level {
     }
 }
 
-/// The level that is being read, and those around it.
+/// The current nesting level and the enclosing ones.
 #[derive(Default)]
 struct Levels {
     current: Level,

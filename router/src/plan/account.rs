@@ -1,10 +1,10 @@
-//! Statements about the accounts of the proxies' clients.
+//! Account management statements for the proxy's client accounts.
 
 use super::WhereThere;
 use shardline_model::{rights::Grant, roles::Requirement};
 use std::fmt::{self, Debug, Formatter};
 
-/// What is done about accounts.
+/// A parsed account or role statement.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "fields are named as in the grammar of their variant")]
 pub enum AccountStatement {
@@ -16,13 +16,13 @@ pub enum AccountStatement {
     Drop { accounts: Vec<String>, if_exists: bool },
     /// `RENAME USER`; pairs of old and new.
     Rename { pairs: Vec<(String, String)> },
-    /// `GRANT .. TO`; accounts that there are not are made where a password is given.
+    /// `GRANT .. TO`; a missing account is created if a password is given.
     Grant { grant: Grant, to: Vec<Login> },
     /// `REVOKE .. FROM`.
     Revoke { grant: Grant, from: Vec<String> },
     /// `REVOKE ALL PRIVILEGES, GRANT OPTION FROM`.
     RevokeAll { from: Vec<String> },
-    /// `CREATE [OR REPLACE] ROLE [IF NOT EXISTS] .. [WITH ADMIN account]`; without one it is the session's own.
+    /// `CREATE [OR REPLACE] ROLE [IF NOT EXISTS] .. [WITH ADMIN account]`; default: current user.
     CreateRoles { roles: Vec<String>, admin: Option<String>, there: WhereThere },
     /// `DROP ROLE [IF EXISTS]`.
     DropRoles { roles: Vec<String>, if_exists: bool },
@@ -30,29 +30,29 @@ pub enum AccountStatement {
     GrantRoles { roles: Vec<String>, to: Vec<Option<String>>, may_grant: bool },
     /// `REVOKE [ADMIN OPTION FOR] role, .. FROM account, ..`.
     RevokeRoles { roles: Vec<String>, from: Vec<Option<String>>, option_alone: bool },
-    /// `SET DEFAULT ROLE .. FOR|TO account, ..`: what sessions begin with.
+    /// `SET DEFAULT ROLE .. FOR|TO account, ..`: the roles that are active at login.
     SetDefaultRoles { roles: RoleChoice, accounts: Vec<Option<String>> },
-    /// `SET ROLE`: what this session may do from now on.
+    /// `SET ROLE`: the active roles of this session.
     SetRoles(RoleChoice),
 }
 
-/// Some of the roles that an account has.
+/// A subset of the roles granted to an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleChoice {
-    /// None of them.
+    /// `NONE`.
     None,
-    /// All of them, but for these.
+    /// `ALL [EXCEPT ..]`.
     All {
-        /// Left out.
+        /// The excluded roles.
         except: Vec<String>,
     },
-    /// Those that sessions begin with.
+    /// `DEFAULT`: the account's default roles.
     Default,
-    /// These.
+    /// An explicit list of roles.
     Named(Vec<String>),
 }
 
-/// What stands behind accounts; None where the statement leaves it.
+/// Options of CREATE USER and ALTER USER; None if the statement omits the option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountOptions {
     /// `REQUIRE`.
@@ -61,10 +61,10 @@ pub struct AccountOptions {
     pub locked: Option<bool>,
 }
 
-/// By what an account logs in.
+/// An account's authentication method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoginMethod {
-    /// `mysql_native_password` and `caching_sha2_password`, as the client likes.
+    /// `mysql_native_password` or `caching_sha2_password`, as the client chooses.
     #[default]
     Usual,
     /// MariaDB's `ed25519`.
@@ -74,15 +74,15 @@ pub enum LoginMethod {
 /// An account and its password, if the statement gives one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
-    /// Its name; None for the session's own account.
+    /// The user name; None means the current user.
     pub user: Option<String>,
-    /// What it logs in with from now on; empty when it needs none.
+    /// The new password; empty for a passwordless account.
     pub password: Option<Password>,
-    /// How it proves that it knows it.
+    /// The authentication method.
     pub method: LoginMethod,
 }
 
-/// A password, which is never shown.
+/// A password, which `Debug` never prints.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(pub String);
 

@@ -1,51 +1,52 @@
-//! Reads that one server answers from what the shards have sent it.
+//! Compute plans: queries that one server runs on rows fetched from the shards.
 
 use super::{InsertId, Scatter, ShardSql, ShardStatement, Single, TableName, Target, Traits};
 use shardline_model::{catalog::UniqueKey, id::ShardId};
 use std::ops::Range;
 
-/// A read that no merge of the shards' rows answers: the tables that it names are filled, on one
-/// server, with the rows that can matter, and the statement runs there as written.
+/// A read that cannot be answered by merging shard results. The relevant rows of its tables are
+/// materialized on one server, which runs the statement as written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compute {
-    /// The statement, for that server.
+    /// The statement to run on that server.
     pub statement: Single,
-    /// What it needs, table by table.
+    /// The rows to fetch, per table.
     pub fetches: Vec<Fetch>,
-    /// Views that its stored functions read, with their SELECTs. A view sees no temporary table, so that each becomes one, in this order.
+    /// Views read by its stored functions, with their SELECTs. A view cannot see temporary tables,
+    /// so each is materialized as one, in this order.
     pub views: Vec<(TableName, String)>,
-    /// The shard whose server already has a table of it that no other has.
+    /// A shard that holds one of the tables exclusively, and so is the preferred server.
     pub home: Option<ShardId>,
-    /// No other server can run it: sequences or named locks are there.
+    /// It must run on `home`, which has its sequences or named locks.
     pub stays_home: bool,
-    /// It reads groups, which are merged on their way there, instead of tables.
+    /// Merged groups that the statement reads instead of tables.
     pub groups: Vec<Groups>,
-    /// For servers that read a temporary table once in a statement, where it names one again.
+    /// A self-join rewrite for servers that cannot open a temporary table twice in a statement.
     pub apart: Option<Apart>,
-    /// Subqueries that can be answered first; the rest is then planned anew.
+    /// Uncorrelated subqueries that can run first; the statement is then replanned.
     pub first: Vec<First>,
 }
 
-/// A subquery that speaks of no row around it.
+/// An uncorrelated subquery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct First {
-    /// Its bytes in the client's text, with the parentheses.
+    /// Its byte range in the client's SQL text, including the parentheses.
     pub text: Range<usize>,
-    /// It gives the values behind IN, and not one value.
+    /// It is the operand of IN rather than a scalar subquery.
     pub is_list: bool,
 }
 
-/// A statement each of whose tables is named once.
+/// A statement rewritten so that it references each temporary table only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Apart {
-    /// Its text, with the parameters of the client's.
+    /// The SQL text, with the same parameters as the client's.
     pub sql: Vec<u8>,
-    /// The further tables that it names, each with the place in [`Compute::fetches`] of the one that it is a copy of.
+    /// The extra tables, each with the index in [`Compute::fetches`] of the table that it copies.
     pub copies: Vec<(usize, TableName)>,
 }
 
 impl Compute {
-    /// A statement that reads these and no table.
+    /// Builds a plan that reads only `groups` and fetches no table.
     pub(crate) fn of_groups(sql: ShardSql, traits: Traits, groups: Vec<Groups>) -> Self {
         let statement = Single { target: Target::Any, sql, traits, insert_id: InsertId::None };
         Self {
@@ -60,7 +61,7 @@ impl Compute {
         }
     }
 
-    /// The shards that are read, without repetition.
+    /// Returns the distinct shards that the plan reads.
     pub fn shards(&self) -> Vec<ShardId> {
         let of_groups = self.groups.iter().flat_map(|groups| &groups.scatter.parts);
         let parts = self.fetches.iter().flat_map(|fetch| &fetch.parts).chain(of_groups);
@@ -71,145 +72,145 @@ impl Compute {
     }
 }
 
-/// The name of the table that has the rows of a derived one.
+/// The name of the temporary table that holds a derived table's rows.
 pub const DERIVED_TABLE: &str = "_shardline_derived";
 
-/// Groups whose rows are on several shards, as a table of a row for each; or the rows of a derived table.
+/// A temporary table of merged cross-shard groups, one row each, or of a derived table's rows.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Groups {
-    /// The table, which only the statement's connection has.
+    /// The temporary table's name.
     pub table: TableName,
-    /// What makes it, without rows, under the session's own settings.
+    /// The statement that creates the empty table, under the session's settings.
     pub make: Vec<u8>,
-    /// Its rows; their columns are `_0`, `_1` and so on.
+    /// The scatter that produces its rows; the columns are named `_0`, `_1` and so on.
     pub scatter: Scatter,
-    /// Columns are said to be in the database that they come from: a server would read the derived table's own tables.
+    /// Column metadata reports the source database, as if the server merged the derived table.
     pub reads_through: bool,
-    /// The answer has rows of totals.
+    /// The result includes super-aggregate (ROLLUP) rows.
     pub totals: bool,
-    /// For each column of the statement's answer which of them it is, if it is one. Those of a derived table are told by
-    /// its name.
+    /// For each result column, its index in this table, if any. The columns of a derived table are
+    /// matched by table name instead.
     pub shown: Vec<Option<usize>>,
 }
 
 /// The rows of one table that a [`Compute`] may need.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fetch {
-    /// The table.
+    /// The table's name.
     pub table: TableName,
-    /// How its copy differs from it.
+    /// How the temporary copy differs from the table.
     pub stand_in: StandIn,
-    /// Where all of it is.
+    /// Which shards hold a full copy of the table.
     pub whole: Whole,
-    /// The names of the columns that `*` stands for, in order.
+    /// The column names that `*` expands to, in order.
     pub shown: Vec<String>,
-    /// What the parts select, in order.
+    /// The columns that `parts` select, in order.
     pub columns: Vec<FetchColumn>,
-    /// Whether every column that is left out may be left out of an INSERT.
+    /// Whether every column that is not fetched may be omitted from an INSERT.
     pub complete: bool,
-    /// Keys whose values are unique over all shards, where the statement does something else with equal ones.
+    /// Globally unique keys, if the statement handles duplicates specially.
     pub unique: Vec<UniqueKey>,
-    /// Names of unique keys that these rows do not have: their columns stay where they are.
+    /// Unique keys to drop from the copy because their columns are not fetched.
     pub unkeyed: Vec<String>,
-    /// The query for each shard: all rows that can matter.
+    /// The query for each shard, selecting all relevant rows.
     pub parts: Vec<ShardStatement>,
-    /// The same for each reference to the table, where other tables' rows say which of them matter. The portions of one
-    /// table are read in one snapshot.
+    /// One scan per reference to the table, used if other tables' rows can narrow it. All scans of
+    /// one table read the same snapshot.
     pub portions: Vec<Portion>,
-    /// A write changes the table, so that its rows are locked.
+    /// A write changes the table, so the fetched rows are locked.
     pub locked: bool,
-    /// The columns whose keys can matter to the statement; None when it may be any.
+    /// The columns whose indexes may matter to the statement; None means any column.
     pub sought: Option<Vec<Sought>>,
 }
 
-/// What the temporary table of a [`Fetch`] has that the real one has not.
+/// How the temporary table of a [`Fetch`] differs from the real table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StandIn {
-    /// The real one, where that has another name.
+    /// The real table, if its name differs.
     pub of: Option<TableName>,
-    /// A temporary table of the session hides the real one.
+    /// One of the session's temporary tables hides the real table.
     pub is_hidden: bool,
-    /// Plain columns that say from when to when a row was valid.
+    /// It has ordinary columns for each row's system-time period.
     pub has_periods: bool,
-    /// Invisible columns with what MATCH has said of a row.
+    /// Invisible columns that hold each row's MATCH relevance.
     pub searches: Vec<String>,
 }
 
-/// A column whose keys can matter to a statement.
+/// A column whose indexes may matter to a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sought {
-    /// Its name.
+    /// The column name.
     pub column: String,
-    /// The answer has it as it is, and says of which keys it is a part; otherwise it is only compared.
+    /// The result returns it unchanged, with its key flags; otherwise it is only compared.
     pub shown: bool,
 }
 
-/// The rows of a table that matter to one reference to it.
+/// The scan for one reference to a table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Portion {
     /// The query for each shard.
     pub parts: Vec<ShardStatement>,
-    /// Bytes of each query in front of its conditions.
+    /// Length in bytes of each query's text before its conditions.
     pub head: usize,
-    /// How many conditions of the statement's own narrow it.
+    /// Number of the statement's own conditions that filter the scan.
     pub filters: usize,
-    /// What other rows say of it.
+    /// Semi-join filters from other scans.
     pub among: Vec<Among>,
 }
 
-/// Only rows matter whose column has a value that another portion's rows have; both are whole numbers.
+/// A semi-join filter: keeps rows whose integer column matches a value from another scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Among {
-    /// The column's name.
+    /// The filtered column's name.
     pub column: String,
-    /// Where the values come from.
+    /// The column that supplies the values.
     pub of: Source,
 }
 
-/// A column of a portion.
+/// A column of a [`Portion`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Source {
-    /// The place in [`Compute::fetches`].
+    /// Index into [`Compute::fetches`].
     pub fetch: usize,
-    /// The place in [`Fetch::portions`].
+    /// Index into [`Fetch::portions`].
     pub portion: usize,
-    /// The place in [`Fetch::columns`].
+    /// Index into [`Fetch::columns`].
     pub column: usize,
 }
 
-/// Which shards have all rows of a table.
+/// Which shards hold a full copy of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whole {
-    /// None.
+    /// No shard.
     Nowhere,
-    /// This one.
+    /// Only this shard.
     On(ShardId),
-    /// Each.
+    /// Every shard.
     Everywhere,
 }
 
 /// A column of a [`Fetch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchColumn {
-    /// Its name.
+    /// The column name.
     pub name: String,
-    /// How its values come.
+    /// How its values are encoded.
     pub carried: Carried,
 }
 
-/// How a value comes from a shard, and so how it is written for another server.
+/// How a value is read from a shard and written as a literal for another server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carried {
-    /// Digits, as they are.
+    /// A number, copied verbatim.
     Number,
-    /// The number of what an ENUM, a SET or a BIT has.
+    /// The numeric value of an ENUM, SET or BIT.
     Code,
     /// ASCII text, in quotes.
     Text,
     /// Bytes in the column's own character set.
     Bytes,
-    /// UTF-8.
+    /// UTF-8 text.
     Utf8,
-    /// Seconds since 1970, with a fraction; 0 is the date of zeros.
+    /// Unix time in seconds, with a fraction; 0 is the zero date.
     Timestamp,
 }

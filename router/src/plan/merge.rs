@@ -1,34 +1,33 @@
-//! How the results of several shards become one.
+//! Merge specifications: how the results of several shards are combined.
 
 use super::{BitFold, ColumnRef, OrderKey, SortColumn};
 
-/// How the shards' rows become the client's. Every shard's result has the statement's
-/// own (visible) columns first and `hidden` columns after them, which are dropped.
+/// How the shards' rows are combined into the client's result. Each shard returns the statement's
+/// visible columns, followed by `hidden` columns that are dropped.
 ///
-/// Applied in this order: `grouping`, `distinct`, `order_by`, `offset` and `limit`.
-/// With no grouping and no distinct and an `order_by`, every shard's rows come sorted
-/// and are merged as a stream.
+/// The steps run in this order: `grouping`, `distinct`, `order_by`, `offset` and `limit`. With only
+/// an `order_by`, each shard's rows arrive sorted and are merged as a stream.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Merge {
-    /// How many trailing columns are not the client's.
+    /// Number of trailing columns that are not sent to the client.
     pub hidden: usize,
-    /// Groups of rows that become one row.
+    /// How rows are grouped and aggregated, if at all.
     pub grouping: Option<Grouping>,
-    /// The rows are groups, or distinct ones, that each shard has whole.
+    /// The rows are groups or distinct rows that never span shards.
     pub whole_groups: bool,
-    /// Columns by which equal rows are one.
+    /// The columns to deduplicate by, for DISTINCT.
     pub distinct: Option<Vec<SortColumn>>,
-    /// The order; empty when the statement fixes none.
+    /// The sort keys; empty if the statement specifies no order.
     pub order_by: Vec<OrderKey>,
     /// Rows to skip after merging.
     pub offset: u64,
-    /// Rows to return at most.
+    /// Maximum number of rows to return.
     pub limit: Option<u64>,
 }
 
 impl Merge {
-    /// Whether the order of rows may show in its aggregates: in ties, in last digits, and where a text is cut. Where such a
-    /// merge cannot be ended, the rows are brought to one server.
+    /// Whether row order can affect the aggregates, through ties, rounding or truncation. If such a
+    /// merge cannot complete, it falls back to a compute plan.
     pub fn depends_on_order(&self) -> bool {
         self.grouping.iter().flat_map(|grouping| &grouping.aggregates).any(|one| {
             matches!(one.function, MergeFunction::Dispersion(..) | MergeFunction::Concatenation(_))
@@ -36,15 +35,14 @@ impl Merge {
     }
 }
 
-/// GROUP BY, or one group of everything when `keys` is empty.
+/// GROUP BY, or a single group if `keys` is empty.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Grouping {
     /// The grouping columns.
     pub keys: Vec<SortColumn>,
-    /// How each aggregate column of the result comes from the shards' columns.
-    /// Columns that are not named here take any row's value of the group.
+    /// How each aggregate is merged. Other columns take their value from any row of the group.
     pub aggregates: Vec<AggregateColumn>,
-    /// The statement has no GROUP BY: its result is one row, even of no rows.
+    /// The statement has no GROUP BY, so it returns one row even for empty input.
     pub one_row: bool,
 }
 
@@ -53,18 +51,18 @@ pub struct Grouping {
 pub struct AggregateColumn {
     /// The visible column it fills.
     pub column: ColumnRef,
-    /// How.
+    /// How the partial results are combined.
     pub function: MergeFunction,
 }
 
-/// How partial aggregates become the whole one.
+/// How partial aggregates are combined into the final value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MergeFunction {
     /// COUNT: the sum of the counts, never NULL.
     SumOfCounts,
-    /// SUM: the sum of what is not NULL, else NULL; exact for integers and decimals.
+    /// SUM: the sum of the non-NULL values, else NULL; exact for integers and decimals.
     Sum,
-    /// The same of a hidden column, which has digits that the visible one does not show.
+    /// SUM of a hidden column that has more decimal places than the visible one.
     SumOf(ColumnRef),
     /// AVG: `sum` / `count`, with the scale of the visible column.
     Average {
@@ -73,70 +71,70 @@ pub enum MergeFunction {
         /// Hidden column with COUNT.
         count: ColumnRef,
     },
-    /// MIN by the comparison of `by`.
+    /// MIN, compared by `by`.
     Min {
-        /// What is compared.
+        /// The column to compare.
         by: SortColumn,
     },
-    /// MAX by the comparison of `by`.
+    /// MAX, compared by `by`.
     Max {
-        /// What is compared.
+        /// The column to compare.
         by: SortColumn,
     },
     /// BIT_AND, BIT_OR or BIT_XOR, never NULL.
     Bits(BitFold),
-    /// COUNT(DISTINCT ..): how many different lists of values without NULL came.
+    /// COUNT(DISTINCT ..): the number of distinct tuples that contain no NULL.
     CountDistinct {
-        /// The values.
+        /// The columns of the tuple.
         values: Vec<SortColumn>,
     },
-    /// SUM(DISTINCT ..): the sum of the different values that are not NULL, else NULL.
+    /// SUM(DISTINCT ..): the sum of the distinct non-NULL values, else NULL.
     SumDistinct {
-        /// The value, a number.
+        /// The numeric column.
         value: SortColumn,
     },
-    /// AVG(DISTINCT ..) of the same.
+    /// AVG(DISTINCT ..): the mean of the distinct non-NULL values.
     AverageDistinct {
-        /// The value, a number.
+        /// The numeric column.
         value: SortColumn,
     },
-    /// VARIANCE, STD and their kin.
+    /// The variance and standard deviation functions.
     Dispersion(Dispersion, Moments),
     /// GROUP_CONCAT with ORDER BY.
     Concatenation(Concatenation),
 }
 
-/// Which measure of dispersion is asked for.
+/// Selects one of the variance and standard deviation functions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dispersion {
-    /// That of a sample, and not of a population.
+    /// Sample statistic rather than population statistic.
     pub sample: bool,
-    /// The standard deviation, and not the variance.
+    /// Standard deviation rather than variance.
     pub root: bool,
 }
 
-/// The hidden columns that describe the values of a part of a group.
+/// The hidden columns that summarize one shard's part of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Moments {
-    /// How many are not NULL.
+    /// Number of non-NULL values.
     pub count: ColumnRef,
-    /// Their mean, a double.
+    /// The mean, as a double.
     pub mean: ColumnRef,
-    /// Their variance as a population, likewise.
+    /// The population variance, as a double.
     pub variance: ColumnRef,
 }
 
-/// The shards cut their groups by the keys of the order, so that each text of theirs has one place in the whole.
+/// An ordered GROUP_CONCAT. Shards subdivide groups by the sort keys, so fragments can be sorted.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Concatenation {
-    /// The order of these texts.
+    /// The sort keys of the fragments.
     pub order_by: Vec<OrderKey>,
-    /// Of those with equal keys one is kept.
+    /// Keep only one of the fragments with equal keys.
     pub distinct: bool,
-    /// What stands between them.
+    /// The column that holds the separator.
     pub separator: ColumnRef,
-    /// Bytes of a text with a separator, as a server counts them.
+    /// Length in bytes of a fragment plus separator, as the server counts it.
     pub length: ColumnRef,
-    /// From how many bytes on a server cuts the whole.
+    /// Length in bytes at which the server truncates the result.
     pub length_max: ColumnRef,
 }

@@ -1,24 +1,24 @@
-//! The plan of a write that no shard can do by itself: it is done on one server, on copies of
-//! the rows, and what has become of them is written on the shards.
+//! Staged writes: a write that cannot be pushed down runs on one server against copies of the rows,
+//! and the resulting changes are applied to the shards.
 
 use super::{Compute, FetchColumn, ShardStatement, TableName};
 use shardline_model::id::{ShardId, TableId};
 
-/// A write on copies of its rows, and how its outcome is read there.
+/// A staged write, with the queries that read back its changes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rehearsal {
-    /// The statement and the rows that it needs; those of its targets are locked for it.
+    /// The statement and its input rows; the rows of its target tables are locked.
     pub compute: Compute,
-    /// The tables that it changes.
+    /// The row changes of each target table.
     pub outcomes: Vec<Outcome>,
-    /// It may write rows of other keys than the statement names.
+    /// It may write rows with keys that the statement does not name.
     pub wide: bool,
-    /// Why the shards could not do it by themselves, for EXPLAIN.
+    /// Why the write could not be pushed down, for EXPLAIN.
     pub reason: String,
 }
 
 impl Rehearsal {
-    /// The shards that it reads or may write, without repetition.
+    /// Returns the distinct shards that it reads or may write.
     pub fn shards(&self) -> Vec<ShardId> {
         let mut shards = self.compute.shards();
         shards.extend(self.outcomes.iter().flat_map(|outcome| &outcome.shards));
@@ -28,50 +28,49 @@ impl Rehearsal {
     }
 }
 
-/// What a global index is asked before a query, to know which shards have its rows: each part answers shards'
-/// numbers.
+/// A global index lookup that runs before a query; each part returns shard numbers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lookup {
-    /// The index's name.
+    /// The index name.
     pub index: String,
-    /// What is asked where.
+    /// The lookup query for each shard.
     pub parts: Vec<ShardStatement>,
 }
 
-/// What has become of one table's rows. Each query answers the number of the shard first (0:
-/// all of them), then the values of columns.
+/// How to read the row changes of one table. Each query returns the shard number first (0 means all
+/// shards), then column values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// The table.
+    /// The table's name.
     pub table: TableName,
-    /// Its id.
+    /// The table's id.
     pub id: TableId,
-    /// The shards that may have a row of it.
+    /// The shards that may hold its rows.
     pub shards: Vec<ShardId>,
-    /// What the queries of rows answer, in order: all columns that are stored.
+    /// The columns that `changed` and `new` return, in order: all stored columns.
     pub columns: Vec<FetchColumn>,
-    /// What the query of keys answers, in order: the primary key.
+    /// The columns that `gone` returns, in order: the primary key.
     pub key: Vec<KeyColumn>,
     /// The AUTO_INCREMENT column that an INSERT fills.
     pub ids: Option<FilledIds>,
-    /// Make a second copy of the rows before the statement runs.
+    /// Statements that save a before-image of the rows.
     pub keep: Vec<String>,
-    /// The keys of rows that are no more, or have other keys now.
+    /// Query for the keys of rows that were deleted or whose key changed.
     pub gone: Option<String>,
-    /// Rows that have the keys they had.
+    /// Query for updated rows whose key is unchanged.
     pub changed: Option<String>,
-    /// Rows that are new, or have other keys than they had.
+    /// Query for rows that were inserted or whose key changed.
     pub new: Option<String>,
-    /// The name of the global index that this is; None for the table of the statement.
+    /// The name of the global index that the table stores; None for a target table.
     pub index: Option<String>,
-    /// Some of its rows may not be there yet.
+    /// Some of its rows may not exist yet.
     pub partial: bool,
-    /// A row whose key is gone may be one that has another key now: for a server it is the same.
+    /// A vanished key may belong to a row whose key was updated, not deleted.
     pub moves: bool,
 }
 
 impl Outcome {
-    /// Whether new rows take the place of those that have their keys, as with REPLACE.
+    /// Whether new rows replace existing rows with the same key, as in REPLACE.
     pub fn replaces(&self) -> bool {
         !self.moves && self.new.is_some()
     }
@@ -80,28 +79,28 @@ impl Outcome {
 /// A column of a primary key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyColumn {
-    /// Its name, and how its values come.
+    /// The column's name and value encoding.
     pub column: FetchColumn,
-    /// The character set of text.
+    /// The character set, for a character column.
     pub charset: Option<String>,
 }
 
 /// An AUTO_INCREMENT column that the cluster's sequence fills.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilledIds {
-    /// Its name.
+    /// The column name.
     pub column: String,
-    /// How many rows are new: a query.
+    /// Query that counts the new rows.
     pub count: String,
-    /// What gives the copy its rows of before, where a rollback does not.
+    /// Statements that restore the copy's rows if its engine cannot roll back.
     pub restore: Vec<String>,
-    /// The largest value that is not from a range, and how many are: a query with the range's ends as
-    /// `{first}` and `{end}`.
+    /// Query for the largest value outside an id range and the number of values inside it.
+    /// `{first}` and `{end}` stand for the range's bounds.
     pub given: String,
-    /// Rows may get new ones, and not only those that the statement gives them.
+    /// Rows may get generated ids, not only explicit ones.
     pub generates: bool,
-    /// Only the sequence may give values.
+    /// Explicit ids are refused.
     pub only_generated: bool,
-    /// What asks for the first free value, where a server and not the cluster numbers the rows.
+    /// Query for the next free id, if a server rather than the cluster generates the ids.
     pub next: Option<ShardStatement>,
 }

@@ -1,32 +1,32 @@
-//! The parts of statements that a session does itself.
+//! Components of the statements that a session executes itself.
 
 use super::{Filling, TableName};
 use shardline_model::function::Uses;
 use std::ops::Range;
 
-/// Which list of sessions is asked for.
+/// Which session list to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionList {
-    /// SHOW PROCESSLIST, with whole statements if `full`.
+    /// SHOW PROCESSLIST.
     Processes {
-        /// FULL.
+        /// FULL: show untruncated statements.
         full: bool,
     },
-    /// SHOW SESSIONS: the same with why sessions keep connections to shards.
+    /// SHOW SESSIONS: also shows why each session holds shard connections.
     Sessions,
 }
 
-/// A stored program that every shard has.
+/// The kind of a stored routine. Every shard has its definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Routine {
-    /// One that looks at no table: each server runs it.
+    /// A stored function, which the servers execute.
     Function,
-    /// Sessions run it; the servers keep its text.
+    /// A stored procedure, which the session executes; the servers only store its text.
     Procedure,
 }
 
 impl Routine {
-    /// The word for it in SQL.
+    /// Returns the SQL keyword.
     pub fn word(self) -> &'static str {
         match self {
             Routine::Function => "FUNCTION",
@@ -38,28 +38,28 @@ impl Routine {
 /// CREATE and DROP of functions and procedures.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutineStatement {
-    /// It makes one.
+    /// CREATE FUNCTION or CREATE PROCEDURE.
     Create {
-        /// What it makes.
+        /// Function or procedure.
         routine: Routine,
-        /// Its name.
+        /// The routine's name.
         name: TableName,
-        /// It may be there.
+        /// IF NOT EXISTS.
         if_not_exists: bool,
-        /// It takes the place of one that is there.
+        /// OR REPLACE.
         or_replace: bool,
-        /// The bytes of the statement from the word FUNCTION or PROCEDURE on.
+        /// The byte range of the statement from the keyword FUNCTION or PROCEDURE onwards.
         text: Range<usize>,
-        /// What a function uses.
+        /// A function's dependencies; None for a procedure.
         uses: Option<Box<Uses>>,
     },
-    /// It drops one.
+    /// DROP FUNCTION or DROP PROCEDURE.
     Drop {
-        /// What it drops.
+        /// Function or procedure.
         routine: Routine,
-        /// Its name.
+        /// The routine's name.
         name: TableName,
-        /// It may be missing.
+        /// IF EXISTS.
         if_exists: bool,
     },
 }
@@ -67,28 +67,28 @@ pub enum RoutineStatement {
 /// CREATE and DROP of triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TriggerStatement {
-    /// It makes one.
+    /// CREATE TRIGGER.
     Create {
-        /// Its name.
+        /// The trigger's name.
         name: TableName,
-        /// The table whose rows it sees.
+        /// The table that it is defined on.
         table: TableName,
-        /// It may be there.
+        /// IF NOT EXISTS.
         if_not_exists: bool,
-        /// From BEFORE or AFTER to the body.
+        /// The text from BEFORE or AFTER up to the body.
         event: String,
-        /// The columns of the new row that it gives values.
+        /// The `NEW` columns that the body assigns.
         assigned: Vec<String>,
-        /// A function in it that says something else on each server.
+        /// A function in the body whose result differs between servers, if any.
         unsteady: Option<String>,
-        /// What it does.
+        /// The trigger body.
         body: String,
     },
-    /// It drops one.
+    /// DROP TRIGGER.
     Drop {
-        /// Its name.
+        /// The trigger's name.
         name: TableName,
-        /// It may be missing.
+        /// IF EXISTS.
         if_exists: bool,
     },
 }
@@ -96,24 +96,24 @@ pub enum TriggerStatement {
 /// CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemporaryTable {
-    /// It makes one.
+    /// CREATE TEMPORARY TABLE.
     Create {
-        /// The table.
+        /// The table's name.
         table: TableName,
-        /// A temporary table of that name is dropped before.
+        /// OR REPLACE: a temporary table of that name is dropped first.
         or_replace: bool,
-        /// One that is there already stays.
+        /// IF NOT EXISTS.
         if_not_exists: bool,
-        /// The query whose rows it gets.
+        /// The query that populates the table, if any.
         filled: Option<Filled>,
         /// The statement's text without that query.
         sql: Vec<u8>,
     },
-    /// It drops some.
+    /// DROP TEMPORARY TABLE.
     Drop {
-        /// The tables.
+        /// The tables to drop.
         tables: Vec<TableName>,
-        /// Tables that are not there make no error.
+        /// IF EXISTS.
         if_exists: bool,
     },
 }
@@ -121,52 +121,51 @@ pub enum TemporaryTable {
 /// The query of CREATE TABLE .. SELECT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filled {
-    /// What happens to rows with the same keys.
+    /// How duplicate keys are handled.
     pub filling: Filling,
-    /// Where it stands in the statement's text.
+    /// The query's byte range in the statement.
     pub query: Range<usize>,
 }
 
 /// A table in LOCK TABLES.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LockedTable {
-    /// Its name.
+    /// The table's name.
     pub name: TableName,
-    /// Whether others may not even read it.
+    /// A WRITE lock, which also blocks readers.
     pub writes: bool,
 }
 
-/// A table of the database `shardline` in a query's text.
+/// A reference to a table of the `shardline` database in a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperationTable {
-    /// The bytes of `shardline.table`.
+    /// The byte range of `shardline.table`.
     pub place: Range<usize>,
     /// The table's name, lower case.
     pub name: String,
-    /// What stands there.
+    /// How the name is used.
     pub role: OperationRole,
 }
 
-/// What a name of a table stands for.
+/// How a table name is used in a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperationRole {
-    /// The table, with a name of its own behind it.
+    /// A table reference with an alias.
     Named,
-    /// The table.
+    /// A table reference without an alias.
     Plain,
     /// The qualifier of a column.
     Qualifier,
 }
 
-/// What to do with changes that cannot be undone since others changed the rows after them.
+/// How to resolve changes that cannot be compensated because the rows were modified again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResolveChoice {
-    /// The rows stay as they are.
+    /// Keep the rows as they are.
     Keep,
-    /// They become as they were before the transaction.
+    /// Restore the rows to their state before the transaction.
     Restore,
-    /// Rows that nobody changed since become as they were before the transaction; the others
-    /// stay as they are.
+    /// Restore only the rows that were not modified again.
     Merge,
 }
 

@@ -1,4 +1,4 @@
-//! The plan of a write that shards do by themselves, and what it does to global indexes.
+//! Pushed-down writes and their global index maintenance.
 
 use super::{InsertId, KeyColumn, Outcome, ShardStatement};
 use crate::load::Load;
@@ -8,33 +8,33 @@ use std::{
     sync::Arc,
 };
 
-/// A write that several shards do, all of them or none.
+/// An atomic write that is pushed down to several shards.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Write {
     /// The statement for each shard; parameters are already literals.
     pub parts: Vec<ShardStatement>,
-    /// Of an INSERT, the numbers that the rows of each part have in the whole statement, from 1.
+    /// For an INSERT, the one-based positions of each shard's rows in the original statement.
     pub rows: BTreeMap<ShardId, Vec<u64>>,
     /// As in [`Traits`].
     pub opens_no_snapshot: bool,
-    /// How many rows it says it changed.
+    /// How the affected-row counts are combined.
     pub affected: Affected,
     /// Where its insert id comes from.
     pub insert_id: InsertId,
-    /// What asks a shard for the lowest of several [offered](InsertId::Offered) ids that a row has taken.
+    /// Query for the lowest [offered](InsertId::Offered) id that a row on a shard has used.
     pub taken: Option<String>,
     /// Why one shard was not enough, for EXPLAIN.
     pub reason: String,
-    /// The parts read lines of a file that the client sends.
+    /// Set for LOAD DATA LOCAL: the parts read lines of the client's file.
     pub load: Option<Arc<Load>>,
-    /// The rows of global indexes that come with new ones, written after the parts.
+    /// Global index entries for the inserted rows, written after the parts.
     pub indexes: Vec<IndexRows>,
-    /// Global indexes that follow the rows which the parts change.
+    /// Global indexes to maintain for the rows that the parts change.
     pub follows: Vec<Follow>,
 }
 
 impl Write {
-    /// One of several steps, of which the client is told nothing.
+    /// Builds an intermediate step whose result is not reported to the client.
     pub fn step(parts: Vec<ShardStatement>) -> Self {
         Self {
             parts,
@@ -50,18 +50,18 @@ impl Write {
         }
     }
 
-    /// The shards that it may write.
+    /// Returns the shards that it may write.
     pub fn shards(&self) -> BTreeSet<ShardId> {
         let follows = self.follows.iter().flat_map(|follow| &follow.outcome.shards).copied();
         self.statements().map(|part| part.shard).chain(follows).collect()
     }
 
-    /// What is written where, as far as it is known before.
+    /// Returns the per-shard statements that are known before execution.
     pub fn statements(&self) -> impl Iterator<Item = &ShardStatement> {
         self.parts.iter().chain(self.indexes.iter().flat_map(|index| &index.parts))
     }
 
-    /// Its only statement, if one is all.
+    /// Returns the statement if the whole write consists of just one.
     pub fn alone(&self) -> Option<&ShardStatement> {
         let mut statements =
             self.statements().filter(|_| self.follows.is_empty() && self.taken.is_none());
@@ -72,13 +72,13 @@ impl Write {
 /// New rows of a global index.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IndexRows {
-    /// Its name.
+    /// The index name.
     pub index: String,
     /// The statement for each of its shards.
     pub parts: Vec<ShardStatement>,
 }
 
-/// How the affected-row counts of several shards become one.
+/// How the shards' affected-row counts are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Affected {
     /// Each shard changed its own rows.
@@ -87,18 +87,18 @@ pub enum Affected {
     Copies,
 }
 
-/// A global index whose rows follow those of its table that shards change by themselves.
+/// Maintenance of one global index during a pushed-down write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Follow {
-    /// How its rows are written.
+    /// How the index rows are written.
     pub outcome: Outcome,
-    /// What it has of the rows before they change, which locks them: the number of its shard first, then its columns.
+    /// Locking reads of the entries before the write: the index shard's number, then its columns.
     pub before: Vec<ShardStatement>,
-    /// The same of rows afterwards, up to their condition; None where they are gone.
+    /// The query for the entries after the write, up to its condition; None for a delete.
     pub after: Option<String>,
-    /// The table's primary key, by which they are found again; its values come behind the indexed ones.
+    /// The table's primary key, used to find the rows again; its values follow the indexed ones.
     pub keys: Vec<KeyColumn>,
-    /// How many columns are indexed.
+    /// Number of indexed columns.
     pub indexed: usize,
     /// The table that holds the index.
     pub own: Arc<Table>,

@@ -1,11 +1,11 @@
-//! `Compute`: any other SELECT. The tables that the statement names are filled, on one server,
-//! with the rows that can matter to it, under their own names; then the statement runs there as
-//! it is written. So the plan has to know which tables those are, not what becomes of their
-//! rows: what is not understood is brought as a whole.
+//! `Compute` plans, the fallback for any SELECT. The rows that the statement may need are
+//! materialized on one server, in temporary tables with the original names, and the statement runs
+//! there as written. The planner only has to identify the tables: if it cannot analyze how one is
+//! used, it fetches the whole table.
 //!
-//! Each reference to a table says which of its rows can matter: those on the shards that its
-//! shard key reaches, and of them those that meet the top conditions of WHERE that speak of that
-//! reference alone. A table gets the rows that matter to any of its references.
+//! Each table reference needs only the rows that are on the shards its shard key selects and that
+//! satisfy the top-level WHERE conjuncts on that reference alone. A table gets the union of the
+//! rows that its references need.
 
 mod apart;
 mod chosen;
@@ -61,88 +61,88 @@ use std::{
     sync::Arc,
 };
 
-/// Most tables that are brought to one server for one statement.
+/// Maximum number of tables materialized for one statement.
 const TABLES_MAX: usize = 1_024;
-/// Most columns of others among whose values one reference's must be, that are looked at.
+/// Maximum number of semi-join filters per table reference.
 const LINKS_MAX: usize = 16;
 
-/// A SELECT that one server can answer when it has the rows.
+/// Template of a statement that runs on one server, on materialized rows.
 #[derive(Debug)]
 pub(crate) struct ComputeForm {
     tables: Vec<Brought>,
     /// See [`Compute::views`].
     views: Vec<(TableName, String)>,
-    /// Parts of the statement that the shards' queries have, first of all the subqueries of conditions.
+    /// Token ranges copied into the fetch queries, starting with the subqueries of filters.
     texts: Vec<Range<usize>>,
-    /// What stands for that which the shards have done.
+    /// Edits that replace the parts of the statement that were pushed down.
     edits: Vec<Edit>,
     replaces_parameter: bool,
-    /// No other shard's server can run it.
+    /// The only shard whose server can run the statement, if it is so restricted.
     home: Option<ShardId>,
-    /// Where tables and queries of WITH are named.
+    /// Positions of the table and CTE references.
     names: Names,
     traits: Traits,
-    /// Subqueries that are answered first.
+    /// Uncorrelated subqueries to evaluate before the statement.
     first: Vec<first::First>,
 }
 
-/// A table of the statement.
+/// A table to materialize on the compute node.
 #[derive(Debug)]
 struct Brought {
     table: Arc<Table>,
     columns: Vec<FetchColumn>,
     complete: bool,
-    /// Keys that its rows have over all shards, where the statement must see equal ones.
+    /// Globally unique keys to create on the copy, when the statement must detect duplicates.
     unique: Vec<UniqueKey>,
-    /// What is known of each reference to it.
+    /// The routing and filters of each reference to the table.
     references: Vec<Reference>,
-    /// All rows matter.
+    /// Whether all rows are needed.
     whole: bool,
-    /// Its rows are locked.
+    /// How the fetched rows are locked; `None` for a nonlocking read.
     lock: Option<Lock>,
-    /// The partitions or the time that its one reference names.
+    /// The PARTITION or FOR SYSTEM_TIME clause of the table's only reference.
     choice: Option<Choice>,
-    /// Its rows come with the times between which they were valid.
+    /// Whether rows are fetched with their system-versioning period columns.
     has_periods: bool,
-    /// And with what these say of them.
+    /// Full-text searches whose results are fetched with each row.
     searches: Vec<Search>,
-    /// A stored function reads it.
+    /// Whether a stored function reads the table.
     is_called: bool,
-    /// On which shards it may have rows of others, and which those are.
+    /// For each shard that may hold unowned rows, the SQL condition that matches them.
     strangers: BTreeMap<ShardId, String>,
-    /// The columns whose keys can matter, and whether they are shown; None when it may be any.
+    /// Columns whose indexes may be needed, and whether each is selected; `None` for all.
     sought: Option<BTreeSet<(usize, bool)>>,
-    /// Of rows that are alike one is enough.
+    /// Whether duplicate rows can be dropped (`SELECT DISTINCT`).
     distinct: bool,
 }
 
-/// The rows that matter to one reference to a table.
+/// The rows that one table reference needs.
 #[derive(Debug)]
 struct Reference {
-    /// None for what is not sharded.
+    /// `None` if the table is not sharded.
     route: Option<TableRoute>,
     filters: Vec<Filter>,
-    /// What the shards' rows of other tables say.
+    /// Semi-joins with colocated or broadcast tables, evaluated on the shards.
     near: Vec<Near>,
     links: Vec<Link>,
 }
 
-/// Rows matter to a reference only where a column's value is among those of another's rows.
+/// A semi-join filter: `column` must equal a value in the rows of another reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Link {
     column: usize,
-    /// The other: its table, by its place in the form, and the reference's.
+    /// Index of the source table in the form; `reference` indexes that table's references.
     table: usize,
     reference: usize,
-    /// The column of that.
+    /// Index of the source column.
     among: usize,
 }
 
 impl ComputeForm {
-    /// That of a query which is understood.
+    /// Builds the form of a parsed query.
     ///
     /// # Errors
-    /// What even one server with all of the rows would not answer as it should.
+    /// Even one server with all the rows could not run the query correctly.
     pub(crate) fn of_query(
         pieces: &Pieces<'_>,
         catalog: &Catalog,
@@ -182,7 +182,7 @@ impl ComputeForm {
         Ok(form.with_what_shards_do(pieces))
     }
 
-    /// That of a write which is understood; its targets' rows come with numbers and all columns.
+    /// Builds the form of a parsed write. Its target tables are fetched with all columns.
     ///
     /// # Errors
     /// As for [`Self::of_query`].
@@ -194,16 +194,16 @@ impl ComputeForm {
         targets: &[Changed],
     ) -> Result<Self, Refusal> {
         let pieces = context.pieces;
-        // The table that an INSERT names first is not read by that.
+        // Naming a table as the INSERT target does not read it.
         let unread = matches!(statement, Statement::Insert(_)).then_some(0);
         let (mut tables, _) = references(pieces, statement, facts, unread)?;
-        // What a subquery has read would not be locked.
+        // A pushed-down subquery would not lock the rows it reads.
         for reference in tables.iter_mut().flat_map(|one| &mut one.1) {
             reference.filters.retain(|filter| !matches!(filter, Filter::Subquery(..)));
         }
         let mut form =
             Self::of_tables(pieces, context.catalog, tables, facts.called.as_deref(), traits)?;
-        // What it changes keeps its name, unless that is one table twice.
+        // Target references keep the table's name, unless one table is a target twice.
         let changed = modify::targets(facts, statement).unwrap_or_else(|| vec![0]);
         if changed.len() == targets.len() {
             form.names = Names::of(pieces, statement, facts, &form.tables);
@@ -227,7 +227,7 @@ impl ComputeForm {
         Ok(form.with_what_shards_do(pieces))
     }
 
-    /// The same with what only the real tables can do left to the shards.
+    /// Pushes down the clauses that temporary tables do not support.
     fn with_what_shards_do(mut self, pieces: &Pieces<'_>) -> Self {
         self.choose_on_shards(pieces);
         self.search_on_shards(pieces);
@@ -236,10 +236,10 @@ impl ComputeForm {
         self
     }
 
-    /// The plan of one execution; `met` is as in [`Fetching`].
+    /// Builds the plan for one execution; `met` is as in [`Fetching`].
     ///
     /// # Errors
-    /// Its text cannot be read.
+    /// The SQL text cannot be tokenized.
     pub(crate) fn bound(
         &self,
         values: &Values<'_>,
@@ -295,8 +295,8 @@ impl ComputeForm {
         if tables.len() > TABLES_MAX {
             return Err(Refusal::new(
                 1116,
-                format!("Too many tables; one statement can read {TABLES_MAX}"),
-                "read some of them in statements of their own",
+                format!("Too many tables; one statement can read at most {TABLES_MAX}"),
+                "split the query into several statements",
             ));
         }
         let mut needed = Needed::of(pieces);
@@ -310,11 +310,11 @@ impl ComputeForm {
             let strangers = match strangers::of_table(&table, "", catalog) {
                 Some(strangers) => strangers,
                 None if table.sharding().is_none() => BTreeMap::new(),
-                // Without it rows of others could be counted twice.
+                // Without an ownership filter, a row could be counted twice.
                 None => {
                     return Err(Refusal::not_supported(
-                        format!("whose each row of table '{}' is cannot be told", table.name),
-                        "give the shard key a value in WHERE",
+                        format!("cannot determine row ownership for table '{}'", table.name),
+                        "add a shard key value to the WHERE clause",
                     ));
                 }
             };
@@ -353,17 +353,17 @@ impl ComputeForm {
     }
 }
 
-/// Tables, each with what is known of the references to it. A reference that chooses its rows has one for itself.
+/// Tables with their references. A reference with a `Choice` gets its own entry.
 type Referenced = Vec<(Arc<Table>, Vec<Reference>, Option<Choice>)>;
 
-/// Those of a statement that is understood, and what its conditions say.
+/// Collects the table references of a parsed statement and analyzes its conditions.
 fn references(
     pieces: &Pieces<'_>,
     statement: &Statement,
     facts: &Facts,
     unread: Option<usize>,
 ) -> Result<(Referenced, Found), Refusal> {
-    // An assignment in the statement may depend on every row that it looks at.
+    // A variable assignment may depend on every row scanned, so no filter is pushed down.
     let assigns = (0..pieces.len()).any(|at| pieces.is(at, TokenKind::Assign));
     let found = match assigns || functions::sets_insert_id(pieces) {
         true => Found::nothing(facts),
@@ -373,14 +373,14 @@ fn references(
     let mut places = Vec::with_capacity(facts.instances.len());
     for (instance, bound) in facts.instances.iter().enumerate() {
         let Some(table) = &bound.table else {
-            // Every server has its own, which says the same of all tables.
+            // Every server has its own built-in tables, which describe the same schema.
             if bound.is_built_in {
                 places.push(None);
                 continue;
             }
             return Err(Refusal::not_supported(
-                format!("'{}.{}' is not in the catalog", bound.database, bound.name),
-                "read it in a statement of its own",
+                format!("table '{}.{}' is not in the catalog", bound.database, bound.name),
+                "query it in a separate statement",
             ));
         };
         let route = bound.sharding().map(|sharding| TableRoute {
@@ -388,7 +388,7 @@ fn references(
             pins: Pins::of_shard_key(facts, instance, table, sharding),
         });
         let (filters, near) = (found.filters[instance].clone(), Near::of(facts, &found, instance));
-        // What a write may change has to have its own name.
+        // A table that a write may modify must keep its own name.
         let is_read_only = matches!(statement, Statement::Query(_)) || bound.scope > 0;
         let choice = Choice::of(pieces, bound).filter(|_| is_read_only);
         let shared = tables.iter().position(|one| one.0.id == table.id && one.2.is_none());
@@ -413,7 +413,7 @@ fn references(
     Ok((tables, found))
 }
 
-/// Those of one reference; the others' tables and places are known.
+/// Finds one reference's semi-join filters. `places` has each (table, reference) index.
 fn links(
     facts: &Facts,
     found: &Found,
@@ -434,7 +434,7 @@ fn links(
 }
 
 impl ComputeForm {
-    /// That of a query that several shards could answer but for its values.
+    /// Builds the fallback form of a scatter query that cannot be merged for these values.
     ///
     /// # Errors
     /// As for [`Self::of_query`].
@@ -444,13 +444,12 @@ impl ComputeForm {
         scatter: &ScatterForm,
         traits: Traits,
     ) -> Result<Self, Refusal> {
-        let parsed = parse::parse(pieces).map_err(|error| {
-            Refusal::not_supported(error.reason, "write it with simpler syntax")
-        })?;
+        let parsed = parse::parse(pieces)
+            .map_err(|error| Refusal::not_supported(error.reason, "simplify the syntax"))?;
         Self::of_query(pieces, catalog, &parsed.statement, &scatter.facts, traits)
     }
 
-    /// That of a query of which only the tables are known that it could name.
+    /// Builds the form of an unparsed query from the tables that it might reference.
     ///
     /// # Errors
     /// As for [`Self::of_query`].
@@ -469,7 +468,7 @@ impl ComputeForm {
             tables.into_iter().filter(has_rows).map(|table| (table, Vec::new(), None)).collect();
         let mut form = Self::of_tables(pieces, context.catalog, tables, called.as_deref(), traits)?;
         if called.is_some_and(|called| called.has_own_views) {
-            // A server that has prepared the same text with the real view would go on reading that.
+            // A server that prepared the same SQL against the real view would keep reading it.
             form.edits.push(Edit { pieces: 0..0, text: b"/* copies of views */".to_vec() });
         }
         for brought in &mut form.tables {
@@ -480,26 +479,26 @@ impl ComputeForm {
     }
 }
 
-/// What no plan of this kind can have.
+/// Refuses queries that a compute plan cannot run.
 fn check(pieces: &Pieces<'_>, traits: Traits) -> Result<(), Refusal> {
     if traits.writes {
         return Err(Refusal::not_supported(
-            "a query that changes rows needs rows of several shards in one place",
-            "SELECT first, then change by key",
+            "a query that modifies rows cannot combine rows from multiple shards",
+            "SELECT the rows first, then modify them by key",
         ));
     }
     let into = (0..pieces.len())
         .find(|index| pieces.is_word(*index, "INTO") && into_variables(pieces, *index) == 0);
     if into.is_some() {
         return Err(Refusal::not_supported(
-            "the rows of several shards cannot be written to a file of one server",
-            "leave INTO out and write the file at the client",
+            "the result of a cross-shard query cannot be written to a file on a server",
+            "remove the INTO clause and write the file on the client",
         ));
     }
     Ok(())
 }
 
-/// The plan for one execution.
+/// Builds the plan for one execution.
 pub(crate) fn bind(
     form: &ComputeForm,
     values: &Values<'_>,

@@ -1,5 +1,5 @@
-//! Queries of one derived table that the shards can answer: its rows are merged as those of a statement of its own,
-//! and one server does the rest with them. So groups travel instead of the rows that they are made of.
+//! Queries over a single derived table that can run as a scatter. Its rows are merged as for a
+//! separate statement, and one server runs the outer query. Only groups are transferred.
 
 use crate::{
     lexer::TokenKind,
@@ -18,13 +18,13 @@ use crate::{
 };
 use std::ops::Range;
 
-/// The plan for one execution; None where the statement is about more, or its rows have to be brought otherwise.
+/// Builds the plan for one execution; `None` if this strategy does not apply.
 pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) -> Option<Compute> {
     let (traits, pieces) = (form.traits, editor.pieces().ok()?);
     let plain = !traits.locks && !traits.writes && !traits.assigns_variables;
     let shape = shape::of(&pieces).filter(|_| plain)?;
     let table = derived(&pieces, &shape)?;
-    // What is JSON in a derived table is a text in another.
+    // JSON in a derived table would become plain text in a temporary table.
     if functions::makes_json(&pieces, 0..table.start) {
         return None;
     }
@@ -35,7 +35,7 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     let own = shape::of(&inner)?;
     let is_table = is_grouped(&inner, &own) || own.distinct || own.limit.is_some();
     let divides = own.items.iter().cloned().flatten().any(|at| inner.text(at) == b"/");
-    // Of plain rows a server takes the expressions, whose quotients have more digits, and says more of the columns that it shows.
+    // A server merges a simple derived table: quotients keep more digits, columns more metadata.
     if !is_steady(&inner) || !(is_table || (is_grouped(&pieces, &shape) && !divides)) {
         return None;
     }
@@ -74,7 +74,7 @@ pub(crate) fn bind(form: &ReadForm, input: &BindInput<'_>, editor: &Editor<'_>) 
     Some(Compute::of_groups(statement, traits, vec![groups]))
 }
 
-/// Where the parentheses of the only table stand that the statement reads, which is a derived one.
+/// Token range, with parentheses, of the derived table that is the statement's only table.
 fn derived(pieces: &Pieces<'_>, shape: &Shape) -> Option<Range<usize>> {
     let start = shape.list_end + 1;
     let opens = pieces.is_word(shape.list_end, "FROM")
@@ -94,7 +94,7 @@ pub(super) fn is_grouped(pieces: &Pieces<'_>, shape: &Shape) -> bool {
     !shape.group_by.is_empty() || shape.items.iter().any(|item| has_aggregate(pieces, item.clone()))
 }
 
-/// Whether its rows are the same each time, and nobody has to lock them.
+/// Whether the query is deterministic and has no locking clause.
 fn is_steady(pieces: &Pieces<'_>) -> bool {
     functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
         && (0..pieces.len()).all(|at| locking_clause(pieces, at) == 0)

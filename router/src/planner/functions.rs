@@ -1,6 +1,6 @@
-//! Functions that matter to routing: those whose answer belongs to the client's session
-//! (spliced in as literals, since connections to shards are shared), those that hold
-//! state on a connection, and those that give another value on every shard.
+//! Functions that affect routing: those that return session state (spliced in as literals, because
+//! backend connections are shared), those that keep state on a connection, and those that return a
+//! different value on each shard.
 
 use crate::{
     lexer::TokenKind,
@@ -11,7 +11,7 @@ use crate::{
 };
 use std::ops::Range;
 
-/// What may be evaluated twice, and must not be.
+/// Nondeterministic or side-effecting functions, which must not be evaluated twice.
 pub(crate) const UNSTEADY: &[&str] = &[
     "RAND",
     "UUID",
@@ -24,7 +24,7 @@ pub(crate) const UNSTEADY: &[&str] = &[
     "ROWNUM",
 ];
 
-/// Functions whose answer belongs to the client's session.
+/// Functions that return state of the client's session.
 const SESSION_FUNCTIONS: &[&str] = &[
     "CONNECTION_ID",
     "LAST_INSERT_ID",
@@ -37,7 +37,7 @@ const SESSION_FUNCTIONS: &[&str] = &[
     "ROW_COUNT",
 ];
 
-/// Whether a function tells of the client's session, or holds something for it.
+/// Whether a function returns session state or uses named locks.
 pub(crate) fn is_of_session(name: &[u8]) -> bool {
     let is = |one: &&str| one.as_bytes().eq_ignore_ascii_case(name);
     SESSION_FUNCTIONS.iter().chain(LOCKS).any(is)
@@ -48,15 +48,15 @@ pub(crate) fn are_any(pieces: &Pieces<'_>) -> bool {
     pieces.has_marked(Marks::CALL)
 }
 
-/// Whether a function is called anywhere.
+/// The token index of the first call in `range` to one of `names`.
 pub(crate) fn calls(pieces: &Pieces<'_>, range: Range<usize>, names: &[&str]) -> Option<usize> {
     range.into_iter().find(|&index| {
         pieces.is(index + 1, TokenKind::LeftParen) && pieces.is_any_word(index, names)
     })
 }
 
-/// What may stand before a parenthesis where no row is read without a lock: syntax, and functions
-/// that look at their arguments, at the session and at the clock alone.
+/// Words that may precede a parenthesis without implying a nonlocking read: keywords, and functions
+/// that depend only on their arguments, the session and the clock.
 const ROWLESS: &[&str] = &[
     "AND",
     "OR",
@@ -165,8 +165,8 @@ const ROWLESS: &[&str] = &[
     "YEAR",
 ];
 
-/// Whether no row is read without a lock from piece `from` on: there is no query, and no call of what may
-/// hold one. Of a statement that writes, or has a locking clause; of one table.
+/// Whether the tokens from `from` on have no subquery and no call that could contain one, so that
+/// every row read is locked. Valid for single-table writes and locking reads.
 pub(crate) fn locks_all_it_reads(pieces: &Pieces<'_>, from: usize) -> bool {
     (from..pieces.len()).all(|index| match pieces.kind(index) {
         Some(TokenKind::Word) if pieces.is_any_word(index, &["SELECT", "WITH", "TABLE"]) => false,
@@ -178,11 +178,11 @@ pub(crate) fn locks_all_it_reads(pieces: &Pieces<'_>, from: usize) -> bool {
     })
 }
 
-/// Functions that lock by name on one server.
+/// The named-lock functions, whose locks are local to one server.
 pub(crate) const LOCKS: &[&str] =
     &["GET_LOCK", "RELEASE_LOCK", "RELEASE_ALL_LOCKS", "IS_FREE_LOCK", "IS_USED_LOCK"];
 
-/// Other words that are looked for.
+/// Other words that planning looks for.
 const OTHER_WORDS: &[&str] = &[
     "INTO",
     "SQL_CALC_FOUND_ROWS",
@@ -195,15 +195,15 @@ const OTHER_WORDS: &[&str] = &[
     "ROWNUM",
 ];
 
-/// All words of [`super::session_call`] and [`check`].
+/// All words that [`super::session_call`] and [`check`] look for.
 pub(crate) const WORDS: &[&[&str]] = &[SESSION_FUNCTIONS, LOCKS, OTHER_WORDS];
 
-/// Refuses what cannot be right on shared connections to several servers.
+/// Refuses constructs that cannot work on shared connections to multiple servers.
 pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
     if let Some(name) = quoted_call(pieces) {
         return Err(Refusal::not_supported(
-            format!("the built-in function {name} is called by a quoted name"),
-            "remove the quotes around its name",
+            format!("calling built-in function {name} by a quoted name is not supported"),
+            "remove the quotes around the function name",
         ));
     }
     if !pieces.has_marked(Marks::CALL) {
@@ -213,15 +213,15 @@ pub(crate) fn check(pieces: &Pieces<'_>) -> Result<(), Refusal> {
         if pieces.is_word(index, "INTO") && pieces.is_any_word(index + 1, &["OUTFILE", "DUMPFILE"])
         {
             return Err(Refusal::not_supported(
-                "INTO OUTFILE would write a file on a shard's machine",
-                "read the rows with SELECT and write the file on the client's side",
+                "INTO OUTFILE and INTO DUMPFILE would write a file on a shard's host",
+                "SELECT the rows and write the file on the client",
             ));
         }
     }
     Ok(())
 }
 
-/// A quoted call of a function that planning must recognize, which it does by unquoted words.
+/// Finds a quoted call to a function that the planner recognizes only when unquoted.
 fn quoted_call(pieces: &Pieces<'_>) -> Option<String> {
     let writes = pieces.is_any_word(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"]);
     let is_call = |at: &usize| {
@@ -259,7 +259,7 @@ pub(crate) fn keeps_insert_id(pieces: &Pieces<'_>) -> bool {
         })
 }
 
-/// Calls that give LAST_INSERT_ID() another value.
+/// Token indexes of the `LAST_INSERT_ID(expr)` calls.
 pub(crate) fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
     (0..pieces.len()).filter(|&index| {
         pieces.is(index + 1, TokenKind::LeftParen)
@@ -268,19 +268,18 @@ pub(crate) fn insert_ids(pieces: &Pieces<'_>) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Whether a query gives LAST_INSERT_ID() another value, which the server that ran it knows afterwards.
+/// Whether a statement calls `LAST_INSERT_ID(expr)`, which sets state on its connection.
 pub(crate) fn sets_insert_id(pieces: &Pieces<'_>) -> bool {
     pieces.has_marked(Marks::CALL) && insert_ids(pieces).next().is_some()
 }
 
-/// Whether a query says how many rows there are without its LIMIT, which the server that ran it
-/// knows afterwards.
+/// Whether a query has SQL_CALC_FOUND_ROWS, which leaves a row count on its connection.
 pub(crate) fn counts_found_rows(pieces: &Pieces<'_>) -> bool {
     pieces.has_marked(Marks::CALL)
         && (0..pieces.len()).any(|index| pieces.is_word(index, "SQL_CALC_FOUND_ROWS"))
 }
 
-/// Whether user variables are assigned within the statement; a sequence's last number is one.
+/// Whether a statement assigns user variables, including a sequence's last value.
 pub(crate) fn assigns_variables(pieces: &Pieces<'_>) -> bool {
     sequence::is_changed(pieces)
         || keeps_insert_id(pieces)
@@ -289,14 +288,14 @@ pub(crate) fn assigns_variables(pieces: &Pieces<'_>) -> bool {
         })
 }
 
-/// Refuses them where several shards would each assign them.
+/// Refuses user variable assignments in a statement that runs on multiple shards.
 pub(crate) fn assigned_once(assigns_variables: bool) -> Result<(), Refusal> {
     if !assigns_variables {
         return Ok(());
     }
     Err(Refusal::not_supported(
-        "user variables are assigned by a statement that several shards execute",
-        "change the rows of one shard at a time, or SET the variables before it",
+        "a cross-shard statement assigns user variables",
+        "modify one shard at a time, or SET the variables before the statement",
     ))
 }
 
@@ -346,7 +345,7 @@ pub(crate) fn volatile(pieces: &Pieces<'_>) -> Option<String> {
     volatile_in(pieces, 0..pieces.len())
 }
 
-/// The same in a part of a statement.
+/// Like [`volatile`], for a token range.
 pub(crate) fn volatile_in(pieces: &Pieces<'_>, mut part: Range<usize>) -> Option<String> {
     let word = |index: usize| {
         pieces.is_any_word(index, VOLATILE_WORDS)
@@ -357,42 +356,42 @@ pub(crate) fn volatile_in(pieces: &Pieces<'_>, mut part: Range<usize>) -> Option
     Some(String::from_utf8_lossy(pieces.text(index)).to_uppercase())
 }
 
-/// Whether it asks when the statement has begun. SYSDATE() does not: it is another moment in each row on one server too.
+/// Whether a statement reads the statement timestamp. SYSDATE() does not; it varies per row.
 pub(crate) fn reads_clock(pieces: &Pieces<'_>) -> bool {
     calls(pieces, 0..pieces.len(), &["NOW", "CURDATE", "CURTIME", "UNIX_TIMESTAMP"]).is_some()
         || (0..pieces.len()).any(|index| pieces.is_any_word(index, VOLATILE_WORDS))
 }
 
-/// Whether rows are numbered as they come.
+/// Whether a statement calls ROWNUM().
 pub(crate) fn numbers_rows(pieces: &Pieces<'_>) -> bool {
     are_any(pieces) && calls(pieces, 0..pieces.len(), &["ROWNUM"]).is_some()
 }
 
-/// Refuses what goes on from row to row, where several shards would each begin it: RAND() with a constant seed too.
+/// Refuses functions with row-to-row state, such as seeded RAND(): each shard would restart it.
 pub(crate) fn begun_once(pieces: &Pieces<'_>) -> Result<(), Refusal> {
     if numbers_rows(pieces) || sets_insert_id(pieces) {
         return Err(Refusal::not_supported(
-            "ROWNUM() and LAST_INSERT_ID(expr) would go by the rows of each shard",
-            "give the shard key a value in WHERE",
+            "ROWNUM() and LAST_INSERT_ID(expr) would be evaluated separately on each shard",
+            "add a shard key value to the WHERE clause",
         ));
     }
     let is_seeded = |index: usize| {
         pieces.is(index + 1, TokenKind::LeftParen)
             && pieces.is_word(index, "RAND")
             && !pieces.is(index + 2, TokenKind::RightParen)
-            // A column is a new seed in each row.
+            // A column argument reseeds on every row.
             && (pieces.identifier(index + 2).is_none() || pieces.is(index + 3, TokenKind::LeftParen))
     };
     if !(0..pieces.len()).any(is_seeded) {
         return Ok(());
     }
     Err(Refusal::not_supported(
-        "RAND() with a seed would give the same numbers on each shard",
-        "leave the seed out, or give the shard key a value in WHERE",
+        "RAND() with a seed would return the same sequence on each shard",
+        "remove the seed, or add a shard key value to the WHERE clause",
     ))
 }
 
-/// Whether a query leaves something for the session on its connection.
+/// Whether a query leaves session state on its backend connection.
 pub(crate) fn leaves_values(pieces: &Pieces<'_>) -> bool {
     assigns_variables(pieces)
         || counts_found_rows(pieces)
@@ -405,7 +404,7 @@ pub(crate) fn has_into(pieces: &Pieces<'_>) -> bool {
     are_any(pieces) && (0..pieces.len()).any(|index| into_variables(pieces, index) > 0)
 }
 
-/// Whether a function is called that puts values into JSON.
+/// Whether `part` calls a function that builds JSON from values.
 pub(crate) fn makes_json(pieces: &Pieces<'_>, mut part: Range<usize>) -> bool {
     let makers = ["JSON_OBJECT", "JSON_ARRAY", "JSON_SET", "JSON_INSERT", "JSON_REPLACE"];
     part.any(|at| {

@@ -1,10 +1,9 @@
-//! Groups that span shards and of which more is asked than plain aggregates: HAVING, DISTINCT, expressions
-//! around aggregates, an order by them. The shards' parts are merged into whole groups as always, and one server
-//! computes the rest from these, with its own arithmetic, collations and types. So few rows travel, however many
-//! there are in the tables.
+//! Two-stage plans for cross-shard groups that need more than plain aggregates: HAVING, DISTINCT,
+//! or expressions and ordering over aggregates. The proxy merges the partial groups, and one server
+//! computes the rest with its own arithmetic, collations and types. Only groups are transferred.
 //!
-//! The statement becomes two: one that selects every group key, column and plain aggregate that the clauses
-//! need, and the rest of it, which reads them as the columns `_0`, `_1` .. of one table.
+//! The statement is split in two. The inner query selects every group key, column and plain
+//! aggregate needed; the outer query reads them as columns `_0`, `_1`, ... of one table.
 
 mod totals;
 
@@ -33,10 +32,10 @@ use std::{
     ops::{ControlFlow, Range},
 };
 
-/// The table of the groups.
+/// Name of the temporary table of merged groups.
 pub(super) const TABLE: &str = "_shardline_groups";
 
-/// The plan for one execution; None where all rows have to be brought to one server instead.
+/// Builds the plan for one execution; `None` if all rows must be materialized instead.
 pub(crate) fn bind(form: &ScatterForm, traits: Traits, editor: &Editor<'_>) -> Option<Compute> {
     if traits.locks || !is_more_than_plain(form, &editor.pieces().ok()?) {
         return None;
@@ -49,7 +48,7 @@ pub(crate) fn bind(form: &ScatterForm, traits: Traits, editor: &Editor<'_>) -> O
     ))
 }
 
-/// The rest of a query about groups, without parameters, and the groups, which it reads from `table`.
+/// Splits a grouped query into the outer SQL, without parameters, and the groups in `table`.
 pub(super) fn split(
     form: &ScatterForm,
     editor: &Editor<'_>,
@@ -64,7 +63,7 @@ pub(super) fn split(
         return None;
     }
     let mut splicer = editor.splicer(&pieces, Vec::new(), true);
-    // What keeps the names of select items is written here.
+    // Drop the inserted select-item aliases; the writer adds its own.
     splicer.edits.take_insertions();
     let table = TableName { database: form.facts.instances.first()?.database.clone(), table };
     let mut writer = Writer::new(form, &pieces, splicer)?;
@@ -88,7 +87,7 @@ pub(super) fn split(
     ))
 }
 
-/// Whether functions of JSON would get what is JSON or a truth value to them, and a text or a number in the groups' table.
+/// Whether a JSON function's argument would lose its JSON or boolean type in the groups table.
 fn makes_json(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
     let may_be_json = |at: usize| {
         let mut columns = form.facts.columns().filter(|column| column.column_type == "longtext");
@@ -102,7 +101,7 @@ fn makes_json(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
     })
 }
 
-/// Whether it is about groups, and merging their plain aggregates does not answer it.
+/// Whether the query is grouped and needs more than a merge of plain aggregates.
 fn is_more_than_plain(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
     let shape = &form.shape;
     let around = form.items.iter().any(|item| item.kind == ItemKind::AroundAggregate);
@@ -119,31 +118,30 @@ fn is_more_than_plain(form: &ScatterForm, pieces: &Pieces<'_>) -> bool {
             || !shape.order_by.is_empty())
 }
 
-/// The session's limit is for what the client gets.
+/// Overrides `sql_select_limit`, which applies only to the client's result.
 pub(crate) const ALL_ROWS: &[u8] = b" LIMIT 18446744073709551615";
 
 pub(crate) fn full_name(table: &TableName) -> String {
     quote_qualified(&table.database, &table.table)
 }
 
-/// Whether a value comes back as it was when a server is sent what another one shows of it.
+/// Whether the column's values survive a round trip through their text form.
 pub(crate) fn is_shown_whole(column: &Column) -> bool {
     let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphabetic()).next();
     !matches!(kind, Some("float" | "timestamp" | "bit"))
 }
 
-/// The name of a column of the groups' table.
 fn name(number: usize) -> Vec<u8> {
     format!("`_{number}`").into_bytes()
 }
 
-/// Where the statement names columns of its tables, and what else.
+/// Positions of the column references and other identifiers in a statement.
 struct Names<'a> {
     facts: &'a Facts,
     pieces: &'a Pieces<'a>,
-    /// By their first piece: the piece behind them, and the column.
+    /// Column references by first token: the end token (exclusive) and the column.
     columns: BTreeMap<usize, (usize, BoundColumn)>,
-    /// The pieces of other names: of select items, or of nothing.
+    /// Tokens of the other identifiers: select-list aliases and unresolved names.
     others: BTreeSet<usize>,
 }
 
@@ -169,7 +167,6 @@ impl Visitor for Names<'_> {
     }
 }
 
-/// Which clause is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Clause {
     Items,
@@ -182,11 +179,11 @@ struct Writer<'a> {
     pieces: &'a Pieces<'a>,
     splicer: Splicer<'a>,
     names: Names<'a>,
-    /// What the statement groups by.
+    /// The GROUP BY expressions.
     keys: Vec<Range<usize>>,
-    /// What is selected of each group.
+    /// The select list of the inner query.
     selected: Vec<Vec<u8>>,
-    /// Which of it each column of the answer is.
+    /// For each result column, its index in `selected`, if it is one of those.
     shown: Vec<Option<usize>>,
 }
 
@@ -212,7 +209,7 @@ impl<'a> Writer<'a> {
         Some(writer)
     }
 
-    /// The expression that a key of GROUP BY stands for. In it a column hides a select item's name.
+    /// Resolves a GROUP BY key to its expression. Columns take precedence over aliases.
     fn key(&self, key: Range<usize>) -> Option<Range<usize>> {
         if key.len() > 1 || self.names.columns.contains_key(&key.start) {
             return key.clone().all(|index| !self.names.others.contains(&index)).then_some(key);
@@ -228,14 +225,14 @@ impl<'a> Writer<'a> {
         (!matches!(item.kind, ItemKind::Star(_) | ItemKind::Constant)).then(|| item.expr.clone())
     }
 
-    /// The select item with the alias at this piece.
+    /// The select item whose alias is the identifier at token `index`.
     fn item_named(&self, index: usize) -> Option<&'a Item> {
         let name = self.pieces.identifier(index)?.to_lowercase();
         let named = |item: &&Item| item.alias.as_ref().is_some_and(|a| a.to_lowercase() == name);
         self.form.items.iter().find(named)
     }
 
-    /// The column of the groups' table that has this.
+    /// Returns the groups-table column for an expression, adding it if needed.
     fn column(&mut self, text: Vec<u8>) -> Vec<u8> {
         let known = self.selected.iter().position(|one| *one == text);
         let number = known.unwrap_or_else(|| {
@@ -245,7 +242,7 @@ impl<'a> Writer<'a> {
         name(number)
     }
 
-    /// What selects the groups.
+    /// Renders the inner query, which selects the groups.
     fn groups(&self) -> Vec<u8> {
         let mut sql = b"SELECT ".to_vec();
         for (number, text) in self.selected.iter().enumerate() {
@@ -263,7 +260,7 @@ impl<'a> Writer<'a> {
         sql
     }
 
-    /// What the statement makes of them.
+    /// Renders the outer query, which reads the groups from `table`.
     fn statement(&mut self, table: &TableName) -> Option<Vec<u8>> {
         let form = self.form;
         let mut sql = b"SELECT ".to_vec();
@@ -306,7 +303,7 @@ impl<'a> Writer<'a> {
         Some(sql)
     }
 
-    /// AS and the name that the item's column has in the client's eyes.
+    /// The alias clause that preserves the column name that the client expects.
     fn name_of(&self, item: &Item, range: &Range<usize>) -> Vec<u8> {
         match (&item.alias, &item.kind) {
             (Some(_), _) => self.splicer.text(item.expr.end..range.end),
@@ -314,7 +311,7 @@ impl<'a> Writer<'a> {
                 let last = range.end - 1..range.end;
                 [b"AS ".as_slice(), &self.splicer.text(last)].concat()
             }
-            // A text is its own name, without its quotes.
+            // A string literal names its own column, without the quotes.
             (None, ItemKind::Constant) if !self.pieces.is(range.start, TokenKind::Parameter) => {
                 Vec::new()
             }
@@ -322,11 +319,11 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// A key of ORDER BY: the names of select items come first there.
+    /// Rewrites an ORDER BY key. Aliases take precedence over columns.
     fn order(&mut self, key: Range<usize>) -> Option<Vec<u8>> {
         if key.len() == 1 {
             let kind = self.pieces.kind(key.start)?;
-            // The select list is as long as it was.
+            // Positions remain valid: the select list keeps its length.
             let kept = kind == TokenKind::Integer || self.item_named(key.start).is_some();
             if kept {
                 return Some(self.splicer.text(key));
@@ -338,7 +335,7 @@ impl<'a> Writer<'a> {
         self.text(key, Clause::Order)
     }
 
-    /// A part of a clause, with columns of the groups' table for what these have.
+    /// Rewrites part of a clause to read columns of the groups table.
     fn text(&mut self, range: Range<usize>, clause: Clause) -> Option<Vec<u8>> {
         let facts = &self.form.facts;
         if let Some(key) = self.key_like(range.clone()) {
@@ -369,7 +366,7 @@ impl<'a> Writer<'a> {
         Some(self.splicer.with(edits).text(range))
     }
 
-    /// The group key that is the same as an expression.
+    /// The group key that equals the expression in `range`.
     fn key_like(&self, range: Range<usize>) -> Option<Range<usize>> {
         let is_it = |key: &&Range<usize>| {
             same(self.pieces, (*key).clone(), range.clone(), &self.form.facts)
@@ -377,7 +374,7 @@ impl<'a> Writer<'a> {
         self.keys.iter().find(is_it).cloned()
     }
 
-    /// The end of a group key of more than a name that begins here.
+    /// The end of a non-column group key starting at `index`; outer `None` if unsupported.
     fn key_at(&self, index: usize, end: usize) -> Option<Option<usize>> {
         let is_column = |key: &Range<usize>| {
             self.names.columns.get(&key.start).is_some_and(|(behind, _)| *behind == key.end)
@@ -387,7 +384,7 @@ impl<'a> Writer<'a> {
             here.end <= end && same(self.pieces, (*key).clone(), here, &self.form.facts)
         });
         let Some(key) = found else { return Some(None) };
-        // `a * b + 1` has no `b + 1` in it.
+        // `a * b + 1` does not contain the expression `b + 1`.
         let behind = index + key.len();
         let is_call = self.pieces.is(index + 1, TokenKind::LeftParen)
             && self.pieces.behind_parenthesis(index + 1) == behind;
@@ -396,13 +393,13 @@ impl<'a> Writer<'a> {
         if !is_call && !is_argument {
             return None;
         }
-        // Within an expression a quotient has more digits than its column.
+        // Inside an expression, a quotient has more digits than its column.
         let divides = |index: usize| self.pieces.text(index) == b"/";
-        // Whether it is NULL there in a row of totals depends on the server.
+        // Whether the key is NULL there in a ROLLUP row depends on the server.
         (!key.clone().any(divides) && !self.form.shape.rollup).then_some(Some(index + key.len()))
     }
 
-    /// A key or a column, which has one value in a group, or that of any of its rows.
+    /// Rewrites a group key, or a column that takes its value from any row of the group.
     fn plain(&mut self, range: Range<usize>) -> Option<Vec<u8>> {
         let range = if self.form.shape.rollup { self.key_like(range)? } else { range };
         if let Some((end, bound)) = self.names.columns.get(&range.start)
@@ -415,13 +412,13 @@ impl<'a> Writer<'a> {
         Some(self.column(text))
     }
 
-    /// An aggregate by itself.
+    /// Rewrites a standalone aggregate.
     fn aggregate(&mut self, range: Range<usize>) -> Option<Vec<u8>> {
         let ItemKind::Aggregate(aggregate) = kind_of(self.pieces, range.clone(), &self.form.facts)
         else {
             return None;
         };
-        // Its column would lack digits.
+        // The groups-table column would lose precision.
         if matches!(aggregate.function, AggregateFunction::Dispersion(_)) {
             return None;
         }
@@ -439,13 +436,13 @@ impl<'a> Writer<'a> {
         Some(self.column(text))
     }
 
-    /// An aggregate within an expression, where an average has more digits than its column.
+    /// Rewrites an aggregate inside an expression, where AVG has more digits than its column.
     fn aggregate_within(&mut self, range: Range<usize>) -> Option<Vec<u8>> {
         let ItemKind::Aggregate(aggregate) = kind_of(self.pieces, range.clone(), &self.form.facts)
         else {
             return None;
         };
-        // MAX of an ENUM is a text, and its column an ENUM again.
+        // MAX of an ENUM is a string, but its column would be an ENUM again.
         let is_enum = matches!(aggregate.function, AggregateFunction::Min | AggregateFunction::Max)
             && comparison(self.pieces, aggregate.argument.clone(), &self.form.facts)
                 == Comparison::Enum;
@@ -455,7 +452,7 @@ impl<'a> Writer<'a> {
         if aggregate.function != AggregateFunction::Average {
             return self.aggregate(range);
         }
-        // MySQL rounds a quotient before anything is made of it, and an average not.
+        // MySQL rounds a quotient before using it, but not an AVG.
         if !self.pieces.mode.is_mariadb() {
             return None;
         }
@@ -466,7 +463,7 @@ impl<'a> Writer<'a> {
         Some([b"(", sum.as_slice(), b"/", &count, b")"].concat())
     }
 
-    /// The columns of which an average is the quotient.
+    /// The SUM and COUNT columns from which an average is computed.
     fn sum_and_count(&mut self, aggregate: &Aggregate) -> (Vec<u8>, Vec<u8>) {
         let open = if aggregate.distinct { "(DISTINCT " } else { "(" };
         let argument = self.splicer.text(aggregate.argument.clone());
@@ -474,7 +471,7 @@ impl<'a> Writer<'a> {
         (self.column(call("SUM")), self.column(call("COUNT")))
     }
 
-    /// Whether a name means the column `bound` in this clause, and the clause may name it.
+    /// Checks that a name resolves to column `bound` in `clause` and is allowed there.
     fn check_name(&self, range: Range<usize>, bound: BoundColumn, clause: Clause) -> Option<()> {
         let is_it = |item: &Item| item.kind == ItemKind::Column(bound);
         let hidden = range.len() == 1
@@ -488,7 +485,7 @@ impl<'a> Writer<'a> {
         (!hidden && known).then_some(())
     }
 
-    /// The name of a select item, where such names mean something.
+    /// Expands a select-list alias, in the clauses that allow aliases.
     fn other(&mut self, index: usize, clause: Clause) -> Option<Vec<u8>> {
         let item = self.item_named(index).filter(|_| clause != Clause::Items)?;
         let text = match item.kind {

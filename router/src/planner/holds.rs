@@ -1,6 +1,5 @@
-//! Holds: which statements touch units that are about to change their owner, and so have to
-//! wait until they have. Found with the plan of one execution; a statement on tables of which
-//! nothing is held knows so beforehand.
+//! Determines whether a statement accesses units that are held for cutover and must wait. The check
+//! uses the plan of each execution; the template records if none of its tables is held.
 
 use crate::{
     plan::{Plan, Single, Target},
@@ -27,29 +26,29 @@ use std::sync::Arc;
 /// The moves that a statement waits for; nearly always none.
 pub type Waits = SmallVec<[MoveId; 1]>;
 
-/// The moves of a statement's tables that it may have to mind: those that hold their units, and
-/// those that have brought them to their new owner.
+/// The moves that affect a statement's tables: those that hold their units (`moves`) and those that
+/// have cut over (`arrived`).
 #[derive(Debug, Default)]
 pub(crate) struct Holds {
     moves: Vec<Arc<UnitMove>>,
     arrived: Vec<Arc<UnitMove>>,
-    /// Tables that are spread anew and that the statement may name: every statement on one waits while
-    /// it is held.
+    /// Resharding and schema-change holds on tables that the statement may reference. Every
+    /// statement on a held table waits.
     held_tables: Waits,
-    /// Those that have been spread anew, or back.
+    /// Reshards of those tables that have cut over or rolled back.
     spread_tables: Waits,
-    /// Tables that the statement may name and that sessions have locked.
+    /// Tables that the statement may reference and that some session has locked.
     pub(crate) locked: SmallVec<[TableId; 1]>,
-    /// Those of them that it may change.
+    /// The subset of `locked` that the statement may modify.
     pub(crate) locked_written: SmallVec<[TableId; 1]>,
-    /// Some session lets nobody write.
+    /// Whether some session holds a global read lock, which blocks all writes.
     pub(crate) kept_off: bool,
-    /// What is known without values: the statement is bound already.
+    /// The waits of a statement that is already bound, which need no values.
     pub(crate) known: Option<Waits>,
 }
 
 impl Holds {
-    /// Those of a statement.
+    /// Collects the holds and table locks that may affect a statement.
     pub(crate) fn of(context: &Context<'_>, form: &Form) -> Self {
         let mut holds = Self::of_units(context, form);
         holds.find_locked(context);
@@ -119,7 +118,7 @@ impl Holds {
         Self { moves, arrived, ..Self::default() }
     }
 
-    /// Whether anything of the statement's tables is held.
+    /// Whether no hold or lock affects the statement.
     pub(crate) fn is_empty(&self) -> bool {
         self.moves.is_empty()
             && self.held_tables.is_empty()
@@ -128,12 +127,12 @@ impl Holds {
             && !self.kept_off
     }
 
-    /// Whether units of its tables have come to their new owner.
+    /// Whether any units of the statement's tables have cut over to a new owner.
     pub(crate) fn has_arrived(&self) -> bool {
         !self.arrived.is_empty() || !self.spread_tables.is_empty()
     }
 
-    /// Those that this execution waits for.
+    /// The moves that this execution must wait for.
     pub(crate) fn waits(
         &self,
         form: &Form,
@@ -149,7 +148,7 @@ impl Holds {
         waits
     }
 
-    /// Those whose units have come to where this execution reads them.
+    /// The moves that have cut over units that this execution reads.
     pub(crate) fn arrived(
         &self,
         form: &Form,
@@ -170,7 +169,7 @@ impl Holds {
         values: &Values<'_>,
         plan: &Plan,
     ) -> Waits {
-        // What it writes is known when it has run.
+        // The write set of a staged write is known only after it runs.
         let anything = matches!(plan, Plan::Rehearse(_));
         let touches = |one: &UnitMove| match form {
             _ if anything => true,
@@ -179,7 +178,7 @@ impl Holds {
                 Target::Any => false,
             },
             Form::Read(read) => route_touches(&read.route, one, values, input.catalog),
-            // Which rows of an index change is known when it has run.
+            // The index rows that change are known only after the statement runs.
             Form::Modify(modify) => {
                 modify.index_groups().any(|group| group == one.group)
                     || route_touches(&modify.route, one, values, input.catalog)
@@ -200,7 +199,7 @@ fn route_touches(route: &Route, one: &UnitMove, values: &Values<'_>, catalog: &C
     tables.any(|table| table_touches(table, one, values, catalog))
 }
 
-/// By the keys where they are listed, else by the shards that are reached.
+/// Checks a table against a move: by key if the keys are enumerable, otherwise by shard.
 fn table_touches(
     table: &TableRoute,
     one: &UnitMove,
@@ -217,7 +216,7 @@ fn table_touches(
     }
 }
 
-/// By the keys of the new rows; by the shards where other rows may be met as well.
+/// Checks an INSERT against a move: by key, or by shard if it may conflict with other rows.
 fn insert_touches(
     form: &InsertForm,
     one: &UnitMove,
@@ -245,7 +244,7 @@ fn insert_touches(
     })
 }
 
-/// The shards that a plan names.
+/// The shards that a plan uses.
 pub(crate) fn plan_shards(plan: &Plan) -> SmallVec<[ShardId; 4]> {
     match plan {
         Plan::Single(Single { target: Target::Shard(shard), .. }) => {

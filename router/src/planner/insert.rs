@@ -1,5 +1,5 @@
-//! INSERT and REPLACE: where each row belongs, and which rows get an id from the
-//! cluster's sequence. Read from pieces alone: a bulk INSERT needs no tree.
+//! Plans INSERT and REPLACE: which shard owns each row, and which rows get an id from the cluster's
+//! sequence. Works on tokens alone, so a bulk INSERT needs no parse tree.
 
 pub(crate) mod bind;
 pub(crate) mod ids;
@@ -38,70 +38,70 @@ use shardline_model::{
 };
 use std::{ops::Range, sync::Arc};
 
-/// An INSERT into a table whose rows or ids the cluster places.
+/// Template of an INSERT for which Shardline routes the rows or generates the ids.
 #[derive(Debug)]
 pub(crate) struct InsertForm {
     pub(crate) table: Arc<Table>,
     pub(crate) traits: Traits,
     pub(crate) layout: Layout,
     pub(crate) rows: Vec<Row>,
-    /// The shard key of a sharded table: for each column where its value is.
+    /// The source of each shard key column's value; empty unless the table is sharded.
     pub(crate) key: Vec<ColumnPlace>,
-    /// The types of those columns.
+    /// The types of the shard key columns.
     pub(crate) key_types: Vec<KeyType>,
     /// The AUTO_INCREMENT column, where the table has one.
     pub(crate) auto: Option<ColumnPlace>,
-    /// Where the primary key of a broadcast or single table is, when the rows' primary
-    /// keys are all that the statement touches.
+    /// The source of the primary key values of a broadcast or single table, when those keys are the
+    /// statement's entire write set.
     pub(crate) primary: Option<PrimaryPlaces>,
-    /// A unique key without the shard key, which only generated ids keep unique.
+    /// Whether a unique key lacks the shard key and relies on generated ids for uniqueness.
     pub(crate) id_is_uncovered: bool,
     /// ON DUPLICATE KEY UPDATE may assign the AUTO_INCREMENT column.
     pub(crate) reassigns_id: bool,
-    /// By IGNORE or ON DUPLICATE KEY UPDATE a row that is there may stay in the place of a new one.
+    /// Whether IGNORE or ON DUPLICATE KEY UPDATE may keep an existing row instead of a new one.
     pub(crate) may_keep_rows: bool,
-    /// It has `LAST_INSERT_ID(expr)`.
+    /// Whether the statement calls `LAST_INSERT_ID(expr)`.
     pub(crate) sets_id: bool,
     /// Explicit ids are refused.
     pub(crate) ids_only_generated: bool,
-    /// The global indexes that get rows too.
+    /// The global indexes to maintain.
     pub(crate) indexes: Vec<IndexedBy>,
-    /// Tables of subqueries.
+    /// The route of the tables that subqueries read.
     pub(crate) others: Route,
     pub(crate) returning: bool,
     pub(crate) touching: Touching,
-    /// The session's database, by which it is read again when its rows are brought together.
+    /// The session's database, for replanning the statement as a staged write.
     pub(crate) database: Option<Box<str>>,
 }
 
-/// Where the parts of the text are.
+/// Token positions of the parts of an INSERT.
 #[derive(Debug)]
 pub(crate) struct Layout {
-    /// Up to the first row (or behind SET).
+    /// Everything before the first row, or up to and including SET.
     pub(crate) head: Range<usize>,
     pub(crate) tail: Range<usize>,
     /// The closing parenthesis of the column list, and whether the list is empty.
     pub(crate) list_close: Option<(usize, bool)>,
-    /// VALUES, VALUE or SET.
+    /// Token index of VALUES, VALUE or SET.
     pub(crate) values_word: usize,
-    /// It is the SET form.
+    /// Whether the statement is `INSERT .. SET`.
     pub(crate) set_form: bool,
 }
 
-/// One row.
+/// One row of an INSERT.
 #[derive(Debug)]
 pub(crate) struct Row {
-    /// With its parentheses; the assignments in the SET form.
+    /// The row's tokens, including parentheses; in the SET form, the assignments.
     pub(crate) pieces: Range<usize>,
     /// The value of each listed column.
     pub(crate) values: Vec<(Range<usize>, Source)>,
 }
 
-/// A column and which of a row's values it takes.
+/// A table column and the position of its value in each row.
 #[derive(Clone, Debug)]
 pub(crate) struct ColumnPlace {
     pub(crate) column: usize,
-    /// None when the statement leaves it out.
+    /// Index among the row's values; `None` if the statement omits the column.
     pub(crate) position: Option<usize>,
     /// The column's default, when it is a literal.
     pub(crate) default: Option<Default>,
@@ -110,14 +110,14 @@ pub(crate) struct ColumnPlace {
 /// A column's default.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Default {
-    /// As SQL.
+    /// The default as SQL text.
     pub(crate) text: String,
 }
 
 /// Plans INSERT or REPLACE.
 pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let Some(head) = read::head(context.pieces) else {
-        let error = NotUnderstood { reason: "this form of INSERT is not understood".into() };
+        let error = NotUnderstood { reason: "this form of INSERT cannot be parsed".into() };
         return untold::plan(context, &error);
     };
     let database = match (&head.database, context.view.database) {
@@ -138,8 +138,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let Some(table) = find_table(context.catalog, &database, &head.table) else {
         if is_system_schema(&database) {
             return Err(Refusal::not_supported(
-                format!("writing to schema {database} would change one shard only"),
-                "use the statements of the proxy to change users and settings",
+                format!("writing to system schema {database} would change only one shard"),
+                "change users and settings with Shardline's own statements",
             ));
         }
         return Err(Refusal::unknown_table(&database, &head.table));
@@ -151,8 +151,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let others = others(context, &head)?;
     let only_generated = !context.view.allow_explicit_ids && id_is_uncovered(&table);
     if context.is_indexed(Some(&table)) && (head.query || meets(pieces)) {
-        let reason = "global indexes of its table change with the rows";
-        let refusal = Refusal::not_supported(reason, "write it with simpler syntax");
+        let reason = "the table's global indexes must be updated";
+        let refusal = Refusal::not_supported(reason, "simplify the syntax");
         let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
         return Ok(Form::Rehearse(Box::new(form)));
     }
@@ -189,7 +189,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     }
 }
 
-/// What the id means that the server of a single table tells, and the one that the last row names.
+/// For a single table: how to interpret the server's insert id, and the last row's id value.
 fn of_single(
     pieces: &Pieces<'_>,
     head: &Head,
@@ -204,7 +204,7 @@ fn of_single(
     Some((InsertId::IfGenerated { named: 0, may_update }, named))
 }
 
-/// How it is done on one server.
+/// Plans the INSERT as a staged write.
 pub(crate) fn rehearsed(
     context: &Context<'_>,
     table: &Arc<Table>,
@@ -228,14 +228,14 @@ pub(crate) fn rehearsed(
     Ok(form)
 }
 
-/// Whether new rows may become something else where there are rows of their keys.
+/// Whether the statement handles duplicate keys: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE.
 fn meets(pieces: &Pieces<'_>) -> bool {
     pieces.is_word(0, "REPLACE")
         || (1..4).any(|index| pieces.is_word(index, "IGNORE"))
         || (0..pieces.len()).any(|index| pieces.are_words(index, &["ON", "DUPLICATE", "KEY"]))
 }
 
-/// The tables of subqueries and of INSERT ... SELECT.
+/// Routes the tables read by subqueries and by INSERT ... SELECT.
 fn others(context: &Context<'_>, head: &Head) -> Result<Route, Refusal> {
     let pieces = context.pieces;
     let reads = (0..pieces.len()).any(|i| pieces.is_any_word(i, &["SELECT", "TABLE", "WITH"]));
@@ -247,14 +247,14 @@ fn others(context: &Context<'_>, head: &Head) -> Result<Route, Refusal> {
     let (statement, mut facts) =
         context.facts().map_err(|error| context.refuse_not_understood(&error))?;
     context.check_tables(&statement, &facts)?;
-    // The first instance is the table that is inserted into.
+    // The first table reference is the INSERT target.
     if let Some(target) = facts.instances.first_mut() {
         target.table = None;
     }
     Ok(Route::of(&facts))
 }
 
-/// INSERT ... SELECT: on one shard where that has all of it, or on each for its own rows.
+/// Plans INSERT ... SELECT: on one shard, pushed down to each shard, or as a staged write.
 fn plan_query(
     context: &Context<'_>,
     head: &Head,
@@ -265,7 +265,7 @@ fn plan_query(
 ) -> Result<Form, Refusal> {
     let refusal = Refusal::not_supported(
         format!("INSERT ... SELECT into '{}' reads or writes several shards", table.name),
-        "SELECT the rows and INSERT them with VALUES",
+        "SELECT the rows, then INSERT them with VALUES",
     );
     let rehearsed = || rehearsed(context, table, traits, only_generated, &refusal);
     let one_shard = context.catalog.shards.len() == 1;
@@ -281,7 +281,7 @@ fn plan_query(
             (Ok(()), InsertId::None)
         }
         TableKind::Sharded(_) | TableKind::Broadcast => {
-            // Ids are of the cluster's sequence.
+            // AUTO_INCREMENT values must come from the cluster's sequence.
             let shard = context.catalog.shards.keys().next();
             let shard = shard.filter(|_| one_shard && table.auto_increment.is_none());
             return Ok(match shard {
@@ -331,20 +331,20 @@ fn placed(
         functions::begun_once(context.pieces)?;
     }
     if context.pieces.are_words(head.body, &["VALUES", "ROW"]) {
-        return Err(Refusal::not_supported("its rows are written with ROW", "leave ROW out"));
+        return Err(Refusal::not_supported("VALUES ROW() is used", "remove the ROW keyword"));
     }
     let columns = listed_columns(head, &table)?;
     let body = read::body(context.pieces, head, columns.len());
     let Some((layout, rows)) = body else {
         return Err(Refusal::syntax(
-            "the rows of this INSERT are not understood",
+            "cannot parse the rows of this INSERT",
             "write INSERT INTO table (columns) VALUES (values), ...",
         ));
     };
     check_counts(&layout, &rows, columns.len())?;
     let empty = rows.iter().all(|row| row.values.is_empty());
     let place = |column: usize| place_of(&table, &columns, &rows, column);
-    // The server of a single table counts by itself.
+    // The server generates the ids of a single table itself.
     let is_single = matches!(table.kind, TableKind::Single { .. });
     let auto = table.auto_increment.filter(|_| !is_single).map(place);
     let hidden = auto.as_ref().is_some_and(|auto| auto.position.is_none())
@@ -353,8 +353,8 @@ fn placed(
         && !layout.set_form;
     if hidden {
         return Err(Refusal::not_supported(
-            "the AUTO_INCREMENT column is not among the columns of an INSERT without a column list",
-            "write the column list",
+            "an INSERT without a column list omits the invisible AUTO_INCREMENT column",
+            "add a column list",
         ));
     }
     let key = table.sharding().map(|s| s.key_columns.iter().copied().map(place).collect());
@@ -375,10 +375,10 @@ fn placed(
     };
     let indexes = IndexedBy::all(context.catalog, &table, place);
     let indexes = indexes.ok_or_else(|| {
-        Refusal::not_supported("a global index of the table is not understood", "retry")
+        Refusal::not_supported("cannot resolve a global index of the table", "retry")
     })?;
     let key_types = table.key_types().map_err(|error| {
-        Refusal::not_supported(error.to_string(), "declare the table again with a supported key")
+        Refusal::not_supported(error.to_string(), "redefine the table with a supported shard key")
     })?;
     Ok(InsertForm {
         returning: traits.returns_rows,
@@ -404,7 +404,7 @@ fn placed(
     })
 }
 
-/// Where the rows of an INSERT with these columns have the value of a column.
+/// Locates `column` in the rows of an INSERT whose column list is `listed`.
 fn place_of(table: &Table, listed: &[usize], rows: &[Row], column: usize) -> ColumnPlace {
     let empty = rows.iter().all(|row| row.values.is_empty());
     ColumnPlace {
@@ -414,7 +414,7 @@ fn place_of(table: &Table, listed: &[usize], rows: &[Row], column: usize) -> Col
     }
 }
 
-/// The value that a row gives a column, or why the statement does not tell it.
+/// The value that a row gives a column, or the reason why it is unknown at bind time.
 fn told<'v>(
     table: &Table,
     row: &Row,
@@ -432,13 +432,13 @@ fn told<'v>(
             let is_null = default.is_none_or(|one| one.text.eq_ignore_ascii_case("NULL"));
             match is_null && table.columns[place.column].nullable {
                 true => Ok(Literal::Null),
-                false => Err("a value is left out"),
+                false => Err("a value is omitted"),
             }
         }
     }
 }
 
-/// Every listed column has one value, or a row is empty and has the defaults.
+/// Checks that each row has one value per listed column, or is empty (all defaults).
 fn check_counts(layout: &Layout, rows: &[Row], columns: usize) -> Result<(), Refusal> {
     for (number, row) in rows.iter().enumerate() {
         let empty = row.values.is_empty() && layout.list_close.is_none_or(|(_, empty)| empty);
@@ -446,14 +446,14 @@ fn check_counts(layout: &Layout, rows: &[Row], columns: usize) -> Result<(), Ref
             return Err(Refusal::new(
                 1136,
                 format!("Column count doesn't match value count at row {}", number + 1),
-                "give every listed column one value",
+                "provide one value for each listed column",
             ));
         }
     }
     Ok(())
 }
 
-/// The columns that a row's values are for.
+/// The indexes of the columns that a row's values are assigned to.
 pub(crate) fn listed_columns(head: &Head, table: &Table) -> Result<Vec<usize>, Refusal> {
     let Some(names) = head.columns.as_ref().filter(|names| !names.is_empty()) else {
         return Ok((0..table.columns.len()).filter(|i| !table.columns[*i].invisible).collect());
@@ -470,7 +470,7 @@ pub(crate) fn listed_columns(head: &Head, table: &Table) -> Result<Vec<usize>, R
     names.iter().map(find).collect()
 }
 
-/// A unique key without the shard key, which only generated ids keep unique.
+/// Whether a unique key lacks the shard key and relies on generated ids for uniqueness.
 pub(crate) fn id_is_uncovered(table: &Table) -> bool {
     let (Some(auto), Some(sharding)) = (table.auto_increment, table.sharding()) else {
         return false;
@@ -482,7 +482,7 @@ pub(crate) fn id_is_uncovered(table: &Table) -> bool {
     })
 }
 
-/// Every copy of a broadcast row must be the same.
+/// Refuses an INSERT that could make the copies of a broadcast table differ.
 pub(crate) fn check_copy(
     context: &Context<'_>,
     table: &Table,
@@ -500,10 +500,11 @@ pub(crate) fn check_copy(
         if computed && omitted && !column.generated && table.auto_increment != Some(index) {
             return Err(Refusal::not_supported(
                 format!(
-                    "the default of column '{}' would give every copy of broadcast table '{}' another value",
+                    "the default of column '{}' could differ between the copies of broadcast \
+                     table '{}'",
                     column.name, table.name
                 ),
-                "give the column a value in the statement",
+                "specify a value for the column",
             ));
         }
     }
@@ -518,7 +519,7 @@ fn is_computed(column: &Column, default: &str) -> bool {
         || (is_time && default.to_ascii_lowercase().starts_with("current_timestamp"))
 }
 
-/// ON DUPLICATE KEY UPDATE must leave the shard key alone.
+/// Refuses an ON DUPLICATE KEY UPDATE that may change the shard key.
 fn check_duplicate_key(
     context: &Context<'_>,
     table: &Table,
@@ -544,17 +545,15 @@ fn check_duplicate_key(
             && value + 4 == assignment.end;
         if column.map_or(!keys.is_empty(), |column| keys.contains(&column)) && !same {
             return Err(Refusal::not_supported(
-                format!(
-                    "ON DUPLICATE KEY UPDATE of the shard key column '{name}' would move the row"
-                ),
-                "leave the shard key out of the update",
+                format!("ON DUPLICATE KEY UPDATE of shard key column '{name}' may move the row"),
+                "remove the shard key column from the update list",
             ));
         }
     }
     Ok(())
 }
 
-/// Whether a value can be told when the statement is bound.
+/// The value of `source`, if it is known at bind time.
 pub(crate) fn known(source: &Source) -> Option<ValueRef> {
     match source {
         Source::Value(value) => Some(*value),

@@ -1,5 +1,5 @@
-//! `SELECT COUNT(*) INTO @n FROM ..` and `SET @n = (SELECT COUNT(*) FROM ..)`: the one group is merged as for a client,
-//! and one server assigns it.
+//! `SELECT COUNT(*) INTO @n FROM ..` and `SET @n = (SELECT COUNT(*) FROM ..)`: the proxy merges the
+//! single group as usual, and one server performs the assignment.
 
 use crate::{
     lexer::TokenKind,
@@ -11,14 +11,14 @@ use crate::{
 };
 use std::ops::Range;
 
-/// The plan for one execution; None for any other statement.
+/// Builds the plan for one execution; `None` for any other kind of statement.
 pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Compute> {
     let pieces =
         editor.pieces().ok().filter(|_| !form.traits.returns_rows && !form.traits.locks)?;
     let start = (0..pieces.len()).find(|at| into_variables(&pieces, *at) > 0)?;
     let into = start..start + into_variables(&pieces, start);
     let mut splicer = editor.splicer(&pieces, Vec::new(), true);
-    // Nobody sees the names of its columns.
+    // The column names are never returned, so no aliases are needed.
     splicer.edits.take_insertions();
     let value = only_value(&pieces, &into);
     let without = splicer.with(vec![Edit { pieces: into.clone(), text: Vec::new() }]);
@@ -39,7 +39,7 @@ pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Compute> {
     let part = Part::of(input, form.database.as_deref(), pieces.mode)?;
     let editor = Editor { template: &part.template, input: &part.input() };
     let (rest, groups) = grouped::split(part.form()?, &editor, grouped::TABLE.into())?;
-    // MariaDB warns of an INTO behind FROM: it stands there where the client has it there.
+    // MariaDB warns about INTO after FROM, so put it there only if the client did.
     let is_late = value.is_none() && into.end == pieces.len();
     let rest = [&rest[..], b" LIMIT 1"].concat();
     let words = Pieces::of(&rest, pieces.mode).ok()?;

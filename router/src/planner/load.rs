@@ -1,5 +1,5 @@
-//! LOAD DATA LOCAL INFILE: the table, the columns and the format of the file. Every shard runs the same
-//! statement for its lines.
+//! Plans LOAD DATA LOCAL INFILE: the table, the columns and the file format. Every shard runs the
+//! same statement on its own lines.
 
 mod clauses;
 
@@ -35,7 +35,7 @@ const NO_SUCH_COLUMN: u16 = 1054;
 /// ER_FIELD_SPECIFIED_TWICE.
 const NAMED_TWICE: u16 = 1110;
 
-/// A file that is loaded.
+/// Template of a LOAD DATA statement.
 #[derive(Debug)]
 pub(crate) struct LoadForm {
     pub(crate) traits: Traits,
@@ -44,13 +44,13 @@ pub(crate) struct LoadForm {
     shards: Vec<ShardId>,
     affected: Affected,
     insert_id: InsertId,
-    /// What the shards are sent differs so from the client's text.
+    /// Edits that turn the client's SQL into the statement sent to the shards.
     edits: Vec<Edit>,
     reason: String,
 }
 
 impl LoadForm {
-    /// The plan; it has no values that differ between executions.
+    /// Builds the plan, which is the same for every execution.
     pub(crate) fn bind(&self, editor: &Editor<'_>) -> Result<Plan, BindError> {
         let pieces = editor.pieces().map_err(BindError::Refused)?;
         let sql = editor.splicer(&pieces, self.edits.clone(), true).text(0..pieces.len());
@@ -84,8 +84,8 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     context.refuse_index(Some(&table))?;
     if table.is_view() {
         return Err(Refusal::not_supported(
-            format!("'{}' is a view, which LOAD DATA cannot fill", table.name),
-            "INSERT the rows",
+            format!("'{}' is a view, and LOAD DATA into a view is not supported", table.name),
+            "use INSERT instead",
         ));
     }
     functions::assigned_once(functions::assigns_variables(context.pieces))?;
@@ -119,7 +119,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
             let types = table.key_types().map_err(|error| {
                 Refusal::not_supported(
                     error.to_string(),
-                    "declare the table again with a supported key",
+                    "redefine the table with a supported shard key",
                 )
             })?;
             let shards = group.placement.shards().into_iter().collect();
@@ -134,7 +134,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
         }
     };
     let reason =
-        format!("lines of the client's file for {} table {}", kind_name(&table.kind), table.name);
+        format!("loads the client's file into {} table {}", kind_name(&table.kind), table.name);
     let assigns_variables = fields.items.contains(&Item::Variable);
     let rows = context.is_indexed(Some(table)).then(|| fields.rows(&clauses)).transpose()?;
     let format = Format { fields: fields.items.len(), ..clauses.format };
@@ -159,7 +159,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
     })
 }
 
-/// The fields of a line, and the columns that get them.
+/// The mapping from a line's fields to columns.
 struct Fields<'a> {
     table: &'a Table,
     items: Vec<Item>,
@@ -197,13 +197,13 @@ impl<'a> Fields<'a> {
             return Err(Refusal::new(
                 NAMED_TWICE,
                 format!("Column '{name}' specified twice"),
-                "read a field that is not wanted into a variable",
+                "assign unwanted fields to a user variable",
             ));
         }
         Ok(Self { table, items, assigned: &clauses.assigned })
     }
 
-    /// The field that a column gets.
+    /// The index of the field assigned to `column`.
     fn field(&self, column: usize) -> Option<usize> {
         self.items.iter().position(|item| match item {
             Item::Column(name) => column_index(self.table, name) == Some(column),
@@ -215,7 +215,7 @@ impl<'a> Fields<'a> {
         self.assigned.iter().any(|name| column_index(self.table, name) == Some(column))
     }
 
-    /// How lines become rows of an INSERT: beside each new row goes what global indexes have of it.
+    /// Describes how to convert lines to INSERTs, so that global indexes are maintained.
     fn rows(&self, clauses: &Clauses) -> Result<LoadRows, Refusal> {
         let column = |item: &Item| match item {
             Item::Column(name) => Some(quote_identifier(name)),
@@ -225,13 +225,14 @@ impl<'a> Fields<'a> {
         let Some(names) = names.filter(|_| self.assigned.is_empty()) else {
             return Err(Refusal::not_supported(
                 format!(
-                    "SET and variables in LOAD DATA for '{}', whose unique keys do not hold the shard key",
+                    "LOAD DATA with SET or user variables is not supported for table '{}', which \
+                     has global indexes",
                     self.table.name
                 ),
-                "write the values into the file, and name their columns",
+                "put the values in the file, and add their columns to the column list",
             ));
         };
-        // A file of the client's never ends for a row that is there already.
+        // With LOCAL, a duplicate key never aborts the load.
         let verb = if clauses.replaces { "REPLACE" } else { "INSERT IGNORE" };
         let table = format!(
             "{}.{}",
@@ -245,7 +246,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The columns that get values.
+    /// The columns assigned by a field or by SET.
     fn given(&self) -> impl Iterator<Item = usize> + '_ {
         let columns = 0..self.table.columns.len();
         columns.filter(|column| self.field(*column).is_some() || self.is_assigned(*column))
@@ -258,19 +259,20 @@ impl<'a> Fields<'a> {
         let name = &self.table.columns[column].name;
         Err(Refusal::not_supported(
             format!(
-                "SET gives {what} '{name}' its value, which is not known before a shard reads the line"
+                "LOAD DATA cannot assign {what} '{name}' with SET: its value must be known \
+                 before the line is sent to a shard"
             ),
-            "write the value into the file, and name the column in the list",
+            "put the value in the file, and add the column to the column list",
         ))
     }
 
-    /// How the cluster's sequence fills a column.
+    /// Describes how the cluster's sequence fills the AUTO_INCREMENT column.
     fn ids(&self, context: &Context<'_>, column: usize) -> Result<Ids, Refusal> {
         self.refuse_assigned(column, "AUTO_INCREMENT column")?;
         let field = self.field(column);
         let definition = &self.table.columns[column];
         if field.is_none() && self.items.is_empty() {
-            return Err(Refusal::not_supported("no column is loaded", "name the columns"));
+            return Err(Refusal::not_supported("no column is loaded", "add a column list"));
         }
         Ok(Ids {
             table: self.table.id,
@@ -293,7 +295,7 @@ impl<'a> Fields<'a> {
                 let place = ColumnPlace { column, position: None, default };
                 let key_type = shardline_model::key::KeyType::of_column(definition);
                 let key_type = key_type.map_err(|error| {
-                    Refusal::not_supported(error.to_string(), "name the column in the list")
+                    Refusal::not_supported(error.to_string(), "add the column to the column list")
                 })?;
                 KeySource::Default(default_part(&place, &key_type, &name, mode)?)
             }
@@ -301,7 +303,7 @@ impl<'a> Fields<'a> {
         Ok(KeyColumn { name, source })
     }
 
-    /// The column list with one more column before the others.
+    /// The edit that prepends `column` to the column list.
     fn list_with(&self, column: &str, clauses: &Clauses) -> Edit {
         match &clauses.list {
             Some((place, _)) => {

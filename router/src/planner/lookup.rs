@@ -1,5 +1,5 @@
-//! Which shards have the rows with some values, asked of a global index: the index's shards are known from the
-//! values, and their rows say where the table's are.
+//! Global index lookups: the searched values determine which shards of the index to query, and the
+//! index rows determine which shards hold the table's rows.
 
 use crate::{
     bind::{Facts, same_name},
@@ -17,10 +17,10 @@ use shardline_model::{
 use sqlparser::ast::Expr;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most values that are looked up for one statement.
+/// Maximum number of keys looked up per statement.
 const KEYS_MAX: usize = 64;
 
-/// An index by which a query of one table finds its rows.
+/// Template of the global index lookup for a single-table query.
 #[derive(Debug)]
 pub(crate) struct LookupForm {
     table: Arc<Table>,
@@ -30,7 +30,7 @@ pub(crate) struct LookupForm {
 }
 
 impl LookupForm {
-    /// The one of which the condition says most; None where it speaks of no index.
+    /// Picks the first usable index whose columns `condition` all constrains; `None` if none.
     pub(crate) fn of(
         catalog: &Catalog,
         facts: &Facts,
@@ -60,7 +60,7 @@ impl LookupForm {
         })
     }
 
-    /// What is asked in one execution; None when these values do not say where to ask.
+    /// Builds the lookup for one execution; `None` if these values cannot be routed.
     pub(crate) fn bind(&self, values: &Values<'_>, catalog: &Catalog) -> Option<Box<Lookup>> {
         let keys = self.pins.listed(values)?;
         if keys.len() > KEYS_MAX {

@@ -1,5 +1,5 @@
-//! UPDATE and DELETE: on the shard that the key names, on all shards that may have
-//! matching rows, or on every copy of a broadcast table.
+//! Plans UPDATE and DELETE: on the shard that the key selects, on all shards that may have matching
+//! rows, or on every copy of a broadcast table.
 
 use crate::{
     bind::{BoundColumn, Facts, column_index, column_parts, same_name},
@@ -27,37 +27,37 @@ use sqlparser::ast::{
     Update,
 };
 
-/// An UPDATE or DELETE whose place depends on values.
+/// Template of an UPDATE or DELETE whose routing depends on values.
 #[derive(Debug)]
 pub(crate) struct ModifyForm {
     pub(crate) route: Route,
     pub(crate) traits: Traits,
     pub(crate) insert_id: InsertId,
-    /// It changes copies: it runs on all shards.
+    /// Whether it modifies a broadcast table, and so runs on all shards.
     pub(crate) copies: bool,
-    /// Why it cannot run on several shards.
+    /// `Err`, with the reason, if it cannot be pushed down to multiple shards.
     pub(crate) several: Result<(), Refusal>,
     pub(crate) key_assignments: Vec<KeyAssignment>,
-    /// The table's name, for reasons.
+    /// The table's name, for the plan's reason text.
     pub(crate) table: String,
     pub(crate) touching: Touching,
-    /// What leaves rows of others out.
+    /// The ownership filters, which exclude unowned rows.
     pub(crate) strangers: Strangers,
-    /// How it is done where the shards cannot do it by themselves; None where they always can.
+    /// The staged-write fallback; `None` if the statement can always be pushed down.
     pub(crate) otherwise: Otherwise,
-    /// Global indexes that change with the rows.
+    /// The global indexes to maintain.
     pub(crate) following: Option<Following>,
 }
 
 impl ModifyForm {
-    /// The groups of the global indexes that change with the rows.
+    /// The colocation groups of the global indexes to maintain.
     pub(crate) fn index_groups(&self) -> impl Iterator<Item = GroupId> {
         let tables = self.following.iter().flat_map(Following::tables);
         tables.filter_map(|table| Some(table.sharding()?.group))
     }
 }
 
-/// `SET key_column = value` beside `WHERE key_column = old`.
+/// `SET key_column = value` together with `WHERE key_column = old`.
 #[derive(Debug)]
 pub(crate) struct KeyAssignment {
     key_type: Option<KeyType>,
@@ -67,7 +67,7 @@ pub(crate) struct KeyAssignment {
 }
 
 impl KeyAssignment {
-    /// Refuses when the key would change: the row would have to move.
+    /// Refuses the assignment if it changes the key, because the row might have to move.
     pub(crate) fn check(&self, values: &Values<'_>) -> Result<(), Refusal> {
         let key_type = self.key_type.as_ref();
         let canonical =
@@ -85,7 +85,7 @@ impl KeyAssignment {
 
     fn refusal(&self) -> Refusal {
         Refusal::not_supported(
-            format!("UPDATE of the key column '{}' may move rows", self.column),
+            format!("UPDATE of key column '{}' may move rows between shards", self.column),
             "INSERT the row with its new key and DELETE the old one",
         )
     }
@@ -99,7 +99,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     };
     context.check_tables(&statement, &facts)?;
     let Some(targets) = targets(&facts, &statement) else {
-        let error = NotUnderstood { reason: "it is not clear which table is changed".into() };
+        let error = NotUnderstood { reason: "the target table cannot be determined".into() };
         return untold::plan(context, &error);
     };
     for target in &targets {
@@ -133,7 +133,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
             _ => None,
         };
         if following.is_none() {
-            let reason = "global indexes of its table change with the rows";
+            let reason = "the table's global indexes must be updated";
             let refusal = Refusal::not_supported(reason, "drop the global indexes");
             return Ok(Form::Rehearse(Box::new(rehearsed(&refusal)?)));
         }
@@ -186,7 +186,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     }))
 }
 
-/// Whether rows of global indexes may change with those of a table.
+/// Whether the statement may change the global index rows of table reference `instance`.
 fn changes_indexes(
     context: &Context<'_>,
     facts: &Facts,
@@ -202,7 +202,7 @@ fn changes_indexes(
     };
     let changes = |name: &String| {
         let Some(column) = column_index(table, name) else { return true };
-        // It may be one that every UPDATE sets.
+        // A DATETIME column may have ON UPDATE CURRENT_TIMESTAMP.
         table.columns[column].column_type.starts_with("datetime")
             || set.as_ref().is_none_or(|set| set.contains(&BoundColumn { instance, column }))
     };
@@ -210,7 +210,7 @@ fn changes_indexes(
     indexes.any(|index| index.columns.iter().chain(&index.kept).any(changes))
 }
 
-/// Whether an UPDATE may change the keys by which global indexes name rows.
+/// Whether an UPDATE may change the keys by which global indexes point to rows.
 fn moves_rows(context: &Context<'_>, facts: &Facts, statement: &Statement) -> bool {
     let Statement::Update(update) = statement else { return false };
     update.assignments.iter().any(|one| {
@@ -222,7 +222,7 @@ fn moves_rows(context: &Context<'_>, facts: &Facts, statement: &Statement) -> bo
     })
 }
 
-/// What it does to each table.
+/// The target tables, and the kind of change made to each.
 fn changed(
     facts: &Facts,
     statement: &Statement,
@@ -245,7 +245,7 @@ fn changed(
     changed
 }
 
-/// What of the rows that it changes is known by now.
+/// The statement's write set, as far as it is known at plan time.
 fn touching(
     context: &Context<'_>,
     facts: &Facts,
@@ -265,12 +265,12 @@ fn touching(
     Touching::of_choice(&Choice { facts, pieces, instances: targets.to_vec(), condition, change })
 }
 
-/// The instances of the outermost statement.
+/// The table references of the outermost statement.
 fn own(facts: &Facts) -> std::ops::Range<usize> {
     facts.scopes.first().map(|scope| scope.instances.clone()).unwrap_or_default()
 }
 
-/// The instances of the tables whose rows an UPDATE or DELETE changes; None where it is not clear.
+/// The table references that an UPDATE or DELETE modifies; `None` if ambiguous.
 pub(crate) fn targets(facts: &Facts, statement: &Statement) -> Option<Vec<usize>> {
     match statement {
         Statement::Update(update) => update_targets(facts, update),
@@ -318,7 +318,7 @@ fn delete_targets(facts: &Facts, delete: &Delete) -> Option<Vec<usize>> {
     (own.len() == 1).then(|| vec![own.start])
 }
 
-/// Whether the statement changes copies; refuses a mixture.
+/// Whether the statement modifies broadcast tables. Refuses it if the copies could diverge.
 fn check_copies(
     context: &Context<'_>,
     facts: &Facts,
@@ -340,42 +340,42 @@ fn check_copies(
     let alone = route.tables.is_empty() && route.homes.is_empty();
     if !alone || !targets.iter().all(is_copy) {
         return Err(Refusal::not_supported(
-            "a broadcast table is changed by the rows of tables that are not on every shard",
-            "read those rows first, then change the broadcast table with their values",
+            "a write to a broadcast table depends on tables that are not on every shard",
+            "SELECT those rows first, then write their values to the broadcast table",
         ));
     }
     let unknown = facts.instances.iter().any(|instance| instance.table.is_none());
     if unknown {
         return Err(Refusal::not_supported(
-            "a broadcast table is changed by rows of a table that is not in the catalog",
-            "read those rows first, then change the broadcast table with their values",
+            "a write to a broadcast table reads a table that is not in the catalog",
+            "SELECT those rows first, then write their values to the broadcast table",
         ));
     }
     if (0..context.pieces.len()).any(|index| context.pieces.is_word(index, "RETURNING")) {
         return Err(Refusal::not_supported(
-            "RETURNING would come from each copy of a broadcast table",
+            "RETURNING would return rows from every copy of a broadcast table",
             "SELECT the rows first",
         ));
     }
     refuse_volatile(context)?;
     if (0..context.pieces.len()).any(|at| context.pieces.is_any_word(at, &["DEFAULT", "IGNORE"])) {
         return Err(Refusal::not_supported(
-            "a default, or a foreign key under IGNORE, may do something else to each copy",
-            "name values and rows",
+            "DEFAULT, or a foreign key under IGNORE, could affect each copy differently",
+            "specify the values and rows explicitly",
         ));
     }
     functions::assigned_once(functions::assigns_variables(context.pieces))?;
     let limited = (0..context.pieces.len()).any(|index| context.pieces.is_word(index, "LIMIT"));
     if limited {
         return Err(Refusal::not_supported(
-            "LIMIT could pick different rows of each copy of a broadcast table",
-            "name the rows by their primary key",
+            "LIMIT could select different rows in each copy of a broadcast table",
+            "identify the rows by primary key",
         ));
     }
     Ok(true)
 }
 
-/// Refuses functions that would give every copy another value.
+/// Refuses functions whose value could differ between the copies of a broadcast table.
 pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
     if context.catalog.shards.len() > 1 {
         functions::begun_once(context.pieces)?;
@@ -383,7 +383,7 @@ pub(crate) fn refuse_volatile(context: &Context<'_>) -> Result<(), Refusal> {
     let stored = || context.called()?.uses.is_volatile.then(|| "a stored function".to_owned());
     match functions::volatile(context.pieces).or_else(stored) {
         Some(name) if context.catalog.shards.len() > 1 => Err(Refusal::not_supported(
-            format!("{name} would give every copy of a broadcast table another value"),
+            format!("{name} could return a different value for each copy of a broadcast table"),
             "compute the value in the client and send it as a literal",
         )),
         _ => Ok(()),
@@ -394,20 +394,20 @@ fn check_several(facts: &Facts, returning: bool, limited: bool) -> Result<(), Re
     let refuse = |reason: &str, hint: &str| Err(Refusal::not_supported(reason, hint));
     if facts.selects > 0 || own(facts).len() != 1 {
         return refuse(
-            "an UPDATE or DELETE of several shards names several tables, or has subqueries",
-            "give the shard key of every table a value, or change one table by values read before",
+            "a cross-shard UPDATE or DELETE references multiple tables or has subqueries",
+            "specify a shard key value for every table, or SELECT first and modify one table",
         );
     }
     if limited {
         return refuse(
-            "LIMIT in an UPDATE or DELETE of several shards would be taken on each of them",
-            "give the shard key a value in WHERE, or name the rows by their primary key",
+            "LIMIT in a cross-shard UPDATE or DELETE would apply to each shard separately",
+            "add a shard key value to the WHERE clause, or identify the rows by primary key",
         );
     }
     if returning {
         return refuse(
-            "RETURNING would come from each shard",
-            "give the shard key a value in WHERE, or SELECT the rows first",
+            "RETURNING would return a separate result from each shard",
+            "add a shard key value to the WHERE clause, or SELECT the rows first",
         );
     }
     Ok(())
@@ -417,7 +417,7 @@ fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec
     let mut found = Vec::new();
     for assignment in &update.assignments {
         let Some(bound) = assigned(facts, &assignment.target) else {
-            // Servers know columns by more names, such as `_rowid`.
+            // Servers accept other names for columns, such as `_rowid`.
             if facts.instances.first().is_some_and(|first| first.sharding().is_some()) {
                 found.push(KeyAssignment {
                     key_type: None,
@@ -434,7 +434,7 @@ fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec
         });
         let old = match facts.key_index(bound) {
             Some(index) => facts.conjuncts.of(KeySlot { instance: bound.instance, index }),
-            // The cluster's sequence has to know of other ids.
+            // The cluster's sequence must be informed of changed ids.
             None if is_numbered => equal_values(context.pieces, facts, update, bound),
             None => continue,
         };
@@ -449,7 +449,7 @@ fn key_assignments(context: &Context<'_>, facts: &Facts, update: &Update) -> Vec
     found
 }
 
-/// What terms of WHERE say that are `column = value`.
+/// The predicates of the `column = value` conjuncts in WHERE.
 fn equal_values(
     pieces: &Pieces<'_>,
     facts: &Facts,
@@ -464,7 +464,7 @@ fn equal_values(
     terms.collect()
 }
 
-/// The shards of a statement that changes copies.
+/// All shards, which are the targets of a write to a broadcast table.
 pub(crate) fn all_shards(catalog: &Catalog) -> Vec<ShardId> {
     catalog.shards.keys().copied().collect()
 }

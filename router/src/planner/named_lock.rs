@@ -1,6 +1,6 @@
-//! GET_LOCK() and its kin: all named locks of the cluster are on one server, that of the oldest shard, so
-//! that a name means the same to everybody, several names may stand in one statement, and that server finds
-//! deadlocks among them. A session that has asked for one keeps its connection there.
+//! Named locks (GET_LOCK() and related functions) all live on the oldest shard's server. A name
+//! thus means the same to every session, one statement can use several names, and that server
+//! detects deadlocks. A session that has requested a lock keeps its connection to that server.
 
 use crate::{
     lexer::TokenKind,
@@ -14,26 +14,26 @@ use crate::{
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 
-/// The first call of such a function.
+/// The token index of the first call to a named-lock function.
 pub(crate) fn call(pieces: &Pieces<'_>) -> Option<usize> {
     let marked = pieces.has_marked(Marks::CALL);
     marked.then(|| functions::calls(pieces, 0..pieces.len(), functions::LOCKS)).flatten()
 }
 
-/// The shard whose server has them.
+/// The shard that holds the named locks.
 pub(crate) fn home(catalog: &Catalog) -> Option<ShardId> {
     catalog.shards.keys().copied().find(|shard| !catalog.is_joining(*shard))
 }
 
-/// Plans a statement with one. None for a query of tables: their rows are brought to that connection.
+/// Plans a statement with a named-lock call; `None` if it reads tables and needs a compute plan.
 pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, Refusal> {
     let pieces = context.pieces;
     let name = String::from_utf8_lossy(pieces.text(call)).to_uppercase();
     let verb = (0..pieces.len()).find(|&i| !pieces.is(i, TokenKind::LeftParen)).unwrap_or(0);
     if !pieces.is_any_word(verb, &["SELECT", "DO", "WITH", "VALUES"]) {
         return Err(Refusal::not_supported(
-            format!("{name}() stands in a change of rows, and named locks are on one server"),
-            "call it in a SELECT, DO or SET",
+            format!("{name}() is not supported in a write: named locks are on one server"),
+            "call it in a SELECT, DO or SET statement",
         ));
     }
     if !places::tables(pieces).is_empty()
@@ -43,7 +43,7 @@ pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, R
     }
     let Some(shard) = home(context.catalog) else {
         return Err(Refusal::not_supported(
-            format!("{name}() needs a shard, and there is none"),
+            format!("{name}() requires a shard, but the cluster has none"),
             "add a shard",
         ));
     };
@@ -63,20 +63,20 @@ pub(crate) fn plan(context: &Context<'_>, call: usize) -> Result<Option<Form>, R
     })))
 }
 
-/// The lock that tells one bit of the number of the session that has a connection.
+/// The name of the lock that encodes one bit of the id of the session using `connection`.
 fn bit_of(connection: &str, bit: u32) -> String {
     format!("CONCAT('shardline.',{connection},'.{bit}')")
 }
 
-/// The expression by which a connection with named locks says whose it is, to sessions of any proxy: it takes one more
-/// lock for each bit of the session's number, and counts those.
+/// The expression that publishes a lock connection's session id to all proxies. It takes one extra
+/// lock for each set bit of the id, and evaluates to the number of locks taken.
 pub fn signature(session: u64) -> String {
     let bits = (0..u32::BITS).filter(|bit| session >> bit & 1 == 1);
     let locks = bits.map(|bit| format!("+GET_LOCK({},0)", bit_of("CONNECTION_ID()", bit)));
     format!("(0{})", locks.collect::<String>())
 }
 
-/// What stands before and behind the argument of IS_USED_LOCK(), so that it reads that signature.
+/// The SQL to put before and after the argument of IS_USED_LOCK() to decode that session id.
 pub(crate) fn around_holder() -> [String; 2] {
     let holder = "@_shardline_holder";
     let bit = |bit| format!("IF(IS_FREE_LOCK({}),0,{})", bit_of(holder, bit), 1_u64 << bit);

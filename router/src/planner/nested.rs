@@ -1,11 +1,11 @@
-//! Subqueries in WHERE that every shard answers for its own rows as one server would: of tables that are tied to
-//! the rows around them by the shard key, and of broadcast tables.
+//! WHERE subqueries that each shard can evaluate locally with single-server results: those on
+//! broadcast tables, and on tables correlated with the outer row by the shard key.
 
 use crate::{bind::Facts, conjunct::KeySlot, parse::Pieces, planner::shape::Shape};
 use shardline_model::catalog::TableKind;
 use std::ops::Range;
 
-/// Whether all subqueries of a statement are such.
+/// Whether all of a statement's subqueries can be pushed down.
 pub(crate) fn are_answered_apart(facts: &Facts, pieces: &Pieces<'_>, shape: &Shape) -> bool {
     let (Some(condition), Some(top)) = (&shape.condition, facts.scopes.first()) else {
         return false;
@@ -15,7 +15,7 @@ pub(crate) fn are_answered_apart(facts: &Facts, pieces: &Pieces<'_>, shape: &Sha
     let words = |range: Range<usize>, words: &[&str]| {
         range.into_iter().any(|index| pieces.is_any_word(index, words))
     };
-    // Elsewhere the merge would have to know what they give.
+    // Outside WHERE, the merge would need to know their results.
     let elsewhere =
         words(1..condition.start, &["SELECT"]) || words(condition.end..pieces.len(), &["SELECT"]);
     let known =
@@ -34,13 +34,13 @@ pub(crate) fn are_answered_apart(facts: &Facts, pieces: &Pieces<'_>, shape: &Sha
                 !table.is_view() && !matches!(table.kind, TableKind::Single { .. })
             })
         };
-        // Copies may come in another order each.
+        // Under LIMIT, each copy of a broadcast table may return different rows.
         let steady = !cut || scope.instances.clone().any(|instance| sharded(&instance));
         steady && scope.instances.clone().all(|instance| there(instance) && tied(instance))
     })
 }
 
-/// Whether only those rows of a table matter that have the shard key of the row of another.
+/// Whether the shard key of `instance` must equal that of `anchor`, in one colocation group.
 fn follows(facts: &Facts, instance: usize, anchor: usize) -> bool {
     let sharding = |instance: usize| facts.instances[instance].sharding();
     let (Some(own), Some(other)) = (sharding(instance), sharding(anchor)) else { return false };

@@ -1,4 +1,4 @@
-//! A query that is cut out of a statement, or written for it, planned as if a client had sent it.
+//! Plans a query that was extracted or generated from a statement as if a client had sent it.
 
 use crate::{
     digest::Digest,
@@ -9,7 +9,7 @@ use crate::{
     view::SessionView,
 };
 
-/// The query with the values of one execution.
+/// A planned query with the values of one execution.
 pub(super) struct Part<'a> {
     pub(super) template: Template,
     digest: Digest,
@@ -17,7 +17,7 @@ pub(super) struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// That of the text and the parameters of `input`, whose literals are not looked at.
+    /// Plans the SQL and parameters of `input`. Its literals are ignored and scanned again.
     pub(super) fn of(
         input: BindInput<'a>,
         database: Option<&str>,
@@ -35,13 +35,13 @@ impl<'a> Part<'a> {
         BindInput { literals: &self.digest.literals, ids: None, ..self.input }
     }
 
-    /// None where no values let each shard answer for its own rows.
+    /// The scatter form; `None` if the query cannot run as a scatter for any values.
     pub(super) fn form(&self) -> Option<&ScatterForm> {
         let Form::Read(ReadForm { scatter, .. }) = self.template.form() else { return None };
         scatter.as_deref().ok()
     }
 
-    /// None where its rows are not merged.
+    /// The scatter plan for these values; `None` if the plan is of another kind.
     pub(super) fn scatter(&self) -> Option<Scatter> {
         let Ok(Plan::Scatter(scatter)) = self.template.bind(&self.input()) else { return None };
         Some(scatter)

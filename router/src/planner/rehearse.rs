@@ -1,8 +1,8 @@
-//! Writes that no shard can do by itself: they are done on one server, on copies of the rows,
-//! and what has become of these is written on the shards that own them.
+//! Staged writes, for statements that cannot be pushed down. The statement runs on one server, on
+//! copies of the rows, and the resulting changes are applied to the shards that own them.
 //!
-//! A second copy, from before the statement, tells by primary key what has become of the rows. So
-//! nothing has to be known of what the statement means.
+//! The changes are found by comparing the rows, by primary key, with a second copy taken before the
+//! statement. The planner therefore does not need to know what the statement means.
 
 pub(crate) mod follow;
 mod index;
@@ -34,57 +34,57 @@ use shardline_model::{
 use sqlparser::ast::Statement;
 use std::sync::Arc;
 
-/// A write whose rows are brought to one server.
+/// Template of a staged write.
 #[derive(Debug)]
 pub(crate) struct RehearsalForm {
     compute: ComputeForm,
     targets: Vec<Changed>,
-    /// The global indexes of these.
+    /// The global indexes of the target tables.
     indexes: Vec<Indexed>,
-    /// The rows of its target that new ones can meet; None where it may be any, or no rows are new.
+    /// The rows that inserted rows can conflict with; `None` if any can, or none are inserted.
     pub(crate) met: Option<Met>,
     pub(crate) traits: Traits,
     pub(crate) touching: Touching,
     reason: String,
-    /// The session vouches for ids that it gives rows.
+    /// Whether the session allows explicit ids (`shardline_allow_explicit_ids`).
     allows_ids: bool,
 }
 
-/// How the rows of a statement whose shards cannot do it are brought together, or why not.
+/// A statement's staged-write fallback, or the reason why it cannot be staged.
 pub(crate) type Otherwise = Option<Box<Result<RehearsalForm, Refusal>>>;
 
-/// A table that a statement changes.
+/// A table that a statement modifies.
 #[derive(Clone, Debug)]
 pub(crate) struct Changed {
     pub(crate) table: Arc<Table>,
     pub(crate) how: How,
 }
 
-/// How it changes it.
+/// The kind of change that a statement makes to a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum How {
-    /// Rows are added; none that is there matters, but that a server refuses equal keys.
+    /// Plain INSERT. Existing rows are not needed: the shards reject duplicate keys.
     Adds {
-        /// Only the cluster's sequence gives ids.
+        /// Whether explicit ids are refused.
         only_generated: bool,
     },
-    /// Rows are added, and become something else where there are rows of their keys.
+    /// INSERT that handles duplicate keys: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE.
     Meets {
-        /// As above.
+        /// Whether explicit ids are refused.
         only_generated: bool,
-        /// What was there is deleted, as REPLACE does.
+        /// Whether conflicting rows are deleted (REPLACE).
         replaces: bool,
     },
-    /// Rows are deleted.
+    /// DELETE.
     Deletes,
-    /// Rows are changed.
+    /// UPDATE.
     Updates,
-    /// Rows are changed but for those whose keys are taken.
+    /// UPDATE IGNORE, which skips rows that would duplicate a key.
     UpdatesWhereFree,
 }
 
 impl How {
-    /// Whether all rows of the table matter.
+    /// Whether any row of the table may affect the result.
     pub(crate) fn needs_all(self) -> bool {
         match self {
             Self::Meets { .. } | Self::UpdatesWhereFree => true,
@@ -92,7 +92,7 @@ impl How {
         }
     }
 
-    /// Whether the table's own reference in the statement reads no row.
+    /// Whether the statement only inserts, without reading the target table.
     pub(crate) fn only_adds(self) -> bool {
         matches!(self, Self::Adds { .. })
     }
@@ -108,10 +108,10 @@ impl How {
 }
 
 impl RehearsalForm {
-    /// That of a statement which is understood.
+    /// Builds the form of a parsed statement.
     ///
     /// # Errors
-    /// Why it cannot be done this way either.
+    /// The statement cannot run as a staged write.
     pub(crate) fn of(
         context: &Context<'_>,
         statement: &Statement,
@@ -140,7 +140,7 @@ impl RehearsalForm {
         })
     }
 
-    /// The plan of one execution.
+    /// Builds the plan for one execution.
     pub(crate) fn bind(
         &self,
         values: &Values<'_>,
@@ -154,7 +154,7 @@ impl RehearsalForm {
         let outcomes = self.targets.iter().enumerate();
         let outcomes =
             outcomes.map(|(number, target)| target.outcome(number, catalog, self.allows_ids));
-        // Behind all targets, whose numbers are those of their copies.
+        // Indexes go after all targets, whose positions number their copies.
         let indexes = self.indexes.iter();
         let indexes = indexes.map(|index| index.outcome(&self.targets[index.target], catalog));
         let outcomes = outcomes.chain(indexes).collect::<Result<Vec<_>, Refusal>>();
@@ -167,7 +167,7 @@ impl RehearsalForm {
     }
 }
 
-/// What a table must have so that rows can be told apart.
+/// Checks that the target has a primary key that can identify its changed rows.
 fn check(target: &Changed, facts: &Facts) -> Result<(), Refusal> {
     let table = &target.table;
     let is_table = |id| table.id == id;
@@ -180,10 +180,10 @@ fn check(target: &Changed, facts: &Facts) -> Result<(), Refusal> {
         }
         return Err(Refusal::not_supported(
             format!(
-                "'{}' has no primary key, by which its changed rows could be found",
+                "cannot identify the changed rows of '{}', which has no primary key",
                 table.name
             ),
-            "give the table a primary key, or give the shard key a value in WHERE",
+            "add a primary key to the table, or add a shard key value to the WHERE clause",
         ));
     };
     let inexact = |name: &&String| {
@@ -194,10 +194,10 @@ fn check(target: &Changed, facts: &Facts) -> Result<(), Refusal> {
         None => Ok(()),
         Some(name) => Err(Refusal::not_supported(
             format!(
-                "the primary key column '{name}' of '{}' cannot be compared exactly",
+                "primary key column '{name}' of table '{}' cannot be compared exactly",
                 table.name
             ),
-            "give the shard key a value in WHERE",
+            "add a shard key value to the WHERE clause",
         )),
     }
 }
@@ -283,7 +283,7 @@ impl Changed {
         let next = match self.table.kind {
             TableKind::Single { shard } => {
                 let [database, table] = [&self.table.database, &self.table.name].map(utf8_literal);
-                // The numbers of rows that are gone are not given again.
+                // The ids of deleted rows are not reused.
                 let counter = format!(
                     "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"
                 );
@@ -312,15 +312,15 @@ impl Changed {
     }
 }
 
-/// The copy that the statement changes, `a`, and the one from before, `b`.
+/// SQL over the copy that the statement modifies, `a`, and the before image, `b`.
 struct Copies<'a> {
     table: &'a Table,
     own: String,
     kept: String,
     columns: &'a [FetchColumn],
-    /// How rows of both are tied; None without a primary key: then all rows are new.
+    /// The join condition between the copies; `None` without a primary key (all rows are new).
     key: Option<String>,
-    /// Whether a row has the keys it had, and the rest.
+    /// Condition that a row's key columns are unchanged; `same_rest` covers the other columns.
     same_key: String,
     same_rest: Option<String>,
 }
@@ -381,7 +381,7 @@ impl<'a> Copies<'a> {
         owner(self.table, prefix, catalog)
     }
 
-    /// The keys of rows that are no more, or have other keys.
+    /// Query for the primary keys of rows that were deleted or whose keys changed.
     fn gone(&self, catalog: &Catalog) -> Result<Option<String>, Refusal> {
         let Some(key) = &self.key else { return Ok(None) };
         let names = primary_key(self.table).map(|key| key.columns.as_slice()).unwrap_or_default();
@@ -395,7 +395,7 @@ impl<'a> Copies<'a> {
         )))
     }
 
-    /// Rows that have the keys they had.
+    /// Query for the updated rows whose keys are unchanged.
     fn changed(&self, catalog: &Catalog) -> Result<Option<String>, Refusal> {
         let (Some(key), Some(same_rest)) = (&self.key, &self.same_rest) else { return Ok(None) };
         let (owner, reads) = (self.owner(catalog, "a.")?, self.reads("a.", self.columns));
@@ -405,7 +405,7 @@ impl<'a> Copies<'a> {
         )))
     }
 
-    /// What chooses rows that are new, or have other keys.
+    /// The FROM and WHERE clauses for rows that were inserted or whose keys changed.
     fn new_rows(&self) -> String {
         let (own, kept) = (&self.own, &self.kept);
         let first = primary_key(self.table).and_then(|key| key.columns.first());
@@ -420,7 +420,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// What stands in a query for the shard of a row whose columns are behind `prefix`.
+/// SQL expression for the shard that owns a row whose columns are qualified by `prefix`.
 fn owner(table: &Table, prefix: &str, catalog: &Catalog) -> Result<String, Refusal> {
     match &table.kind {
         TableKind::Broadcast => Ok("0".into()),
@@ -437,8 +437,8 @@ fn owner(table: &Table, prefix: &str, catalog: &Catalog) -> Result<String, Refus
     }
 }
 
-/// Whether a column is of a unique key or the shard key: a row whose values there differ has
-/// another place.
+/// Whether a column is part of a unique key or the shard key. A row in which such a column changes
+/// is deleted and reinserted.
 fn is_key(table: &Table, name: &str) -> bool {
     let mut keys = table.unique_keys.iter().flat_map(|key| &key.columns);
     keys.any(|key| same_name(key, name))

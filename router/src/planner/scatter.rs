@@ -1,5 +1,5 @@
-//! Whether a SELECT can run on several shards at once, and how the shards' rows become
-//! one result: which hidden columns every shard adds, and what is merged by them.
+//! Scatter plans: whether a SELECT can run on multiple shards in parallel, which hidden columns
+//! each shard adds, and how the results are merged using them.
 
 pub(crate) mod build;
 pub(crate) mod item;
@@ -19,19 +19,19 @@ use crate::{
 use shardline_model::catalog::TableKind;
 use sqlparser::ast::SelectItem;
 
-/// A SELECT that several shards can answer.
+/// Template of a SELECT that can run as a scatter.
 #[derive(Debug)]
 pub(crate) struct ScatterForm {
     pub(crate) shape: Shape,
     pub(crate) items: Vec<Item>,
     pub(crate) facts: Facts,
-    /// The session's.
+    /// The session's database.
     pub(crate) database: Option<Box<str>>,
-    /// What leaves rows of others out.
+    /// The ownership filters, which exclude unowned rows.
     pub(crate) strangers: Strangers,
 }
 
-/// Functions that make one value of many rows; some can be merged.
+/// The aggregate functions; only some of them can be merged.
 pub(crate) const AGGREGATES: &[&str] = &[
     "COUNT",
     "SUM",
@@ -58,7 +58,7 @@ pub(crate) const AGGREGATES: &[&str] = &[
     "ST_COLLECT",
 ];
 
-/// Checks all that does not depend on values.
+/// Runs the scatter checks that do not depend on values.
 pub(crate) fn prepare(
     context: &Context<'_>,
     items: &[SelectItem],
@@ -76,20 +76,20 @@ pub(crate) fn prepare(
     });
     if windows {
         return Err(Refusal::not_supported(
-            "window functions over several shards are not supported yet",
-            "give the shard key a value in WHERE, so that one shard answers",
+            "cross-shard window functions are not supported yet",
+            "add a shard key value to the WHERE clause",
         ));
     }
     if shape.into {
         return Err(Refusal::not_supported(
-            "INTO over several shards is not supported",
-            "read the rows and assign the variables with SET",
+            "INTO is not supported in a cross-shard query",
+            "SELECT the rows, then assign the variables with SET",
         ));
     }
     if shape.items.len() != items.len() {
         return Err(Refusal::not_supported(
-            "this select list is not understood over several shards",
-            "write simpler select items, or give the shard key a value in WHERE",
+            "cannot analyze this select list for a cross-shard query",
+            "simplify the select list, or add a shard key value to the WHERE clause",
         ));
     }
     let items = shape.items.iter().zip(items);
@@ -100,8 +100,8 @@ pub(crate) fn prepare(
     Ok((items, strangers))
 }
 
-/// All sharded tables must be tied by their whole shard key; beside them only broadcast
-/// tables may stand.
+/// Checks that all sharded tables are joined on their full shard key, and that all other tables are
+/// broadcast tables.
 fn check_tables(facts: &Facts) -> Result<(), Refusal> {
     let mut first = None;
     for (instance, bound) in facts.instances.iter().enumerate() {
@@ -126,10 +126,10 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
             }
             return Err(Refusal::not_supported(
                 format!(
-                    "'{}' is not in the catalog and cannot be joined over several shards",
+                    "'{}' is not in the catalog and cannot be used in a cross-shard join",
                     bound.name
                 ),
-                "read it in a statement of its own",
+                "query it in a separate statement",
             ));
         };
         match &table.kind {
@@ -137,11 +137,11 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
             TableKind::Single { .. } => {
                 return Err(Refusal::not_supported(
                     format!(
-                        "'{}' is a {} table and cannot be joined with a table that is on several shards",
+                        "'{}' is a {} table and cannot be used in a cross-shard join",
                         table.name,
                         kind_name(&table.kind)
                     ),
-                    "declare the smaller table BROADCAST, or shard both by the joined column",
+                    "make the smaller table BROADCAST, or shard both tables by the join column",
                 ));
             }
             TableKind::Sharded(sharding) => {
@@ -159,10 +159,10 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
                     let other = &facts.instances[other].name;
                     return Err(Refusal::not_supported(
                         format!(
-                            "'{other}' and '{}' are not joined by equal shard keys of one colocation group",
+                            "'{other}' and '{}' are not colocated and joined on their shard keys",
                             bound.name
                         ),
-                        "join them on their shard keys (COLOCATE them), or make one of them BROADCAST",
+                        "COLOCATE them and join on their shard keys, or make one of them BROADCAST",
                     ));
                 }
             }
@@ -171,21 +171,21 @@ fn check_tables(facts: &Facts) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A preserved side without sharded tables would give its unmatched rows once a shard.
+/// A preserved side with no sharded table would return its unmatched rows once per shard.
 fn check_outer_joins(facts: &Facts) -> Result<(), Refusal> {
     let sharded = |instance: usize| facts.instances[instance].sharding().is_some();
     for (preserved, supplied) in &facts.outer_joins {
         if supplied.clone().any(sharded) && !preserved.clone().any(sharded) {
             return Err(Refusal::not_supported(
-                "an outer join keeps all rows of a broadcast table beside a sharded one",
-                "use an inner join, or join from the sharded table",
+                "an outer join preserves a broadcast table against a sharded table",
+                "use an inner join, or make the sharded table the preserved side",
             ));
         }
     }
     Ok(())
 }
 
-/// Whether an aggregate is called in these pieces.
+/// Whether the token range contains an aggregate call.
 pub(crate) fn has_aggregate(
     pieces: &crate::parse::Pieces<'_>,
     range: std::ops::Range<usize>,

@@ -1,5 +1,5 @@
-//! SELECT: on one shard where that can be proven, else on several where the rows can be
-//! merged, else refused.
+//! Plans SELECT: on one shard if that is provably enough, otherwise as a scatter if the rows can be
+//! merged, otherwise as a compute plan.
 
 use super::functions;
 use crate::{
@@ -27,29 +27,29 @@ use crate::{
 use sqlparser::ast::{Query, SelectItem, SetExpr, Statement};
 use std::ops::Range;
 
-/// A SELECT whose place depends on values.
+/// Template of a SELECT whose routing depends on values.
 #[derive(Debug)]
 pub(crate) struct ReadForm {
     pub(crate) route: Route,
     pub(crate) traits: Traits,
-    /// How it runs on several shards.
+    /// The scatter form, or the reason why there is none.
     pub(crate) scatter: Result<Box<ScatterForm>, Refusal>,
-    /// How one server runs it with all of its rows; None while several shards can.
+    /// The compute fallback; `None` if it is built only when the scatter fails.
     pub(crate) compute: Option<Box<Result<ComputeForm, Refusal>>>,
     /// Select items without an alias, which keep their name when a call in them is replaced.
     pub(crate) nameless: Vec<Range<usize>>,
     pub(crate) touching: Touching,
-    /// The global index by which it finds its rows, for the shards that it need not ask.
+    /// The global index lookup that narrows down the shards to query.
     pub(crate) lookup: Option<Box<LookupForm>>,
-    /// The session's, where a derived table may be planned by itself.
+    /// The session's database, for planning a derived table separately.
     pub(crate) database: Option<Box<str>>,
-    /// Where one server computes a part of it, that has to have all tables.
+    /// Whether a compute plan must materialize all tables rather than split the query.
     pub(crate) is_indivisible: bool,
     /// The OFFSET of a plain SELECT.
     pub(crate) offset: Option<ValueRef>,
 }
 
-/// Plans a statement that reads.
+/// Plans a read statement.
 pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let (statement, facts) = match context.facts() {
         Ok(understood) => understood,
@@ -64,7 +64,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let locks = marked && all.any(|index| locking_clause(pieces, index) > 0);
     let traits = Traits {
         writes: false,
-        // Replicas have no numbers to give.
+        // Sequences cannot be used on replicas.
         locks: locks || called.is_some_and(|called| !called.sequences.is_empty()),
         opens_no_snapshot: locks
             && facts.instances.len() == 1
@@ -77,7 +77,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let Statement::Query(query) = statement.as_ref() else {
         return untold::plan(
             context,
-            &crate::parse::NotUnderstood { reason: "this kind of query is not analysed".into() },
+            &crate::parse::NotUnderstood { reason: "this kind of query is not analyzed".into() },
         );
     };
     let shape = shape::of(pieces);
@@ -88,12 +88,12 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     let offset = shape.as_ref().and_then(|shape| shape.limit.as_ref()?.offset);
     let offset = offset.and_then(|at| piece_value(pieces, at, false));
     let route = Route::of(&facts);
-    // What it only reads is asked for while some transaction may be undecided.
+    // A plain read needs its read set whenever a transaction may be in doubt.
     let touching = match locks || (!traits.locks && context.has_guards()) {
         true => chosen(context, &facts, query),
         false => Touching::default(),
     };
-    // Where the shards answer the subqueries, the rest is planned as if there were none.
+    // If the subqueries are pushed down, plan the rest as if there were none.
     let apart = facts.selects > 1
         && shape.as_ref().is_some_and(|shape| nested::are_answered_apart(&facts, pieces, shape));
     let (facts, otherwise) = match apart {
@@ -148,7 +148,6 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<Form, Refusal> {
     }))
 }
 
-/// The select items without an alias.
 fn nameless(pieces: &Pieces<'_>, query: &Query, shape: Option<&shape::Shape>) -> Vec<Range<usize>> {
     match (shape, top_items(query)) {
         (Some(shape), Some(items)) if items.len() == shape.items.len() => {
@@ -160,7 +159,7 @@ fn nameless(pieces: &Pieces<'_>, query: &Query, shape: Option<&shape::Shape>) ->
     }
 }
 
-/// What of the rows that it reads or locks is known by now: those of all its tables.
+/// The rows that the query reads or locks in all its tables, as far as known at plan time.
 fn chosen(context: &Context<'_>, facts: &Facts, query: &Query) -> Touching {
     let condition = match query.body.as_ref() {
         SetExpr::Select(select) if facts.instances.len() == 1 => select.selection.as_ref(),
@@ -175,7 +174,7 @@ fn chosen(context: &Context<'_>, facts: &Facts, query: &Query) -> Touching {
     })
 }
 
-/// The condition of a plain SELECT.
+/// The WHERE condition of a plain SELECT.
 fn condition(query: &Query) -> Option<&sqlparser::ast::Expr> {
     match query.body.as_ref() {
         SetExpr::Select(select) => select.selection.as_ref(),
@@ -200,20 +199,20 @@ fn scatter_form(
     Called::on_several(facts.called.as_deref())?;
     if traits.assigns_variables {
         return Err(Refusal::not_supported(
-            "user variables are assigned by a statement that needs several shards",
-            "give the shard key a value in WHERE, so that one shard answers",
+            "a cross-shard statement assigns user variables",
+            "add a shard key value to the WHERE clause",
         ));
     }
     if facts.has_set_operation {
         return Err(Refusal::not_supported(
-            "UNION, EXCEPT and INTERSECT over several shards are not supported yet",
-            "send the SELECTs one by one, or give the shard key a value in each of them",
+            "cross-shard UNION, EXCEPT and INTERSECT are not supported yet",
+            "run the SELECTs separately, or specify a shard key value in each",
         ));
     }
     if facts.selects != 1 || query.with.is_some() {
         return Err(Refusal::not_supported(
-            "subqueries and derived tables over several shards are not supported yet",
-            "give the shard key a value at every level, or write a join on the shard key",
+            "cross-shard subqueries and derived tables are not supported yet",
+            "specify a shard key value at every level, or join on the shard key",
         ));
     }
     let (Some(shape), Some(items)) = (shape, top_items(query)) else {
@@ -224,7 +223,7 @@ fn scatter_form(
 
 fn no_plain_select() -> Refusal {
     Refusal::not_supported(
-        "this form of SELECT over several shards is not supported yet",
+        "this form of cross-shard SELECT is not supported yet",
         "write one plain SELECT without outer parentheses",
     )
 }

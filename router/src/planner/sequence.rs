@@ -1,5 +1,5 @@
-//! Calls of MariaDB's sequences. The last number that a session took is kept in a user variable, which follows the
-//! session from connection to connection.
+//! MariaDB sequence calls. A session's last value is kept in a user variable, which is restored on
+//! whichever backend connection the session uses.
 
 use crate::{
     bind::find_table,
@@ -11,7 +11,7 @@ use crate::{
 use shardline_model::catalog::{Catalog, Table};
 use std::{ops::Range, sync::Arc};
 
-/// One call.
+/// One call to a sequence function.
 pub(crate) struct Call {
     pub(crate) pieces: Range<usize>,
     name: Range<usize>,
@@ -25,7 +25,7 @@ enum Verb {
     Set,
 }
 
-/// All of a statement.
+/// All sequence calls in a statement.
 pub(crate) fn calls(pieces: &Pieces<'_>) -> impl Iterator<Item = Call> {
     let end = if functions::are_any(pieces) { pieces.len() } else { 0 };
     (0..end).filter_map(|index| Call::at(pieces, index))
@@ -37,7 +37,7 @@ pub(crate) fn is_changed(pieces: &Pieces<'_>) -> bool {
 }
 
 impl Call {
-    /// The one that begins with a piece.
+    /// Parses the call that starts at token `start`.
     pub(crate) fn at(pieces: &Pieces<'_>, start: usize) -> Option<Self> {
         let among =
             |words: &[(&str, Verb)]| Some(words.iter().find(|one| pieces.is_word(start, one.0))?.1);
@@ -48,7 +48,7 @@ impl Call {
         }
         let verb =
             among(&[("NEXTVAL", Verb::Next), ("LASTVAL", Verb::Last), ("SETVAL", Verb::Set)])?;
-        // MySQL has none, and stored functions of these names. MariaDB's versions begin with 10.
+        // MySQL has no sequences; there these names are stored functions.
         if !pieces.is(start + 1, TokenKind::LeftParen) || !pieces.mode.is_mariadb() {
             return None;
         }
@@ -74,7 +74,7 @@ impl Call {
         find_table(catalog, &database, &name)
     }
 
-    /// What servers get in its place. Of a sequence that is not there they say so themselves.
+    /// The call's replacement; `None` for SETVAL or an unknown sequence, which servers report.
     pub(crate) fn written(
         self,
         pieces: &Pieces<'_>,

@@ -1,5 +1,5 @@
-//! Calls whose answer belongs to the client's session. Connections to shards are shared, so that servers get something
-//! else in their place.
+//! Calls that return state of the client's session. Backend connections are shared, so these calls
+//! are replaced before the SQL is sent.
 
 use crate::{
     lexer::TokenKind,
@@ -21,10 +21,10 @@ pub(crate) struct SessionCall {
 enum SessionFunction {
     ConnectionId,
     LastInsertId,
-    /// The same in a statement that may have set it.
+    /// LAST_INSERT_ID() in a statement that may also set it.
     NewInsertId,
     ReleaseAllLocks,
-    /// The same for all sessions.
+    /// Fixed replacement SQL, the same for all sessions.
     Written(Box<str>),
     User,
     CurrentUser,
@@ -44,14 +44,14 @@ impl SessionCall {
         Self { pieces, function: SessionFunction::Written(text.into()) }
     }
 
-    /// The value as SQL.
+    /// Renders the replacement as SQL.
     pub(crate) fn text(&self, session: &SessionValues, no_escapes: bool) -> Vec<u8> {
         let quoted = |value: &str| {
             let mut text = Vec::new();
             crate::splice::write_string(value.as_bytes(), no_escapes, &mut text);
             text
         };
-        // The same for BIGINT; -1 is 2^64 - 1 before the cast.
+        // Yields a signed BIGINT; -1 is 2^64 - 1 before the cast.
         let signed = |number: u64| format!("CAST({number}|0 AS SIGNED)").into_bytes();
         match &self.function {
             SessionFunction::Written(text) => text.as_bytes().to_vec(),
@@ -64,7 +64,7 @@ impl SessionCall {
                     .into_bytes()
             }
             SessionFunction::ConnectionId => session.connection_id.to_string().into_bytes(),
-            // `| 0` makes a small number the BIGINT UNSIGNED that the function has.
+            // `| 0` gives a small number the function's type, BIGINT UNSIGNED.
             SessionFunction::LastInsertId => format!("({}|0)", session.last_insert_id).into_bytes(),
             SessionFunction::User => quoted(&session.user),
             SessionFunction::CurrentUser => quoted(&session.current_user),
@@ -74,7 +74,7 @@ impl SessionCall {
             },
             SessionFunction::FoundRows => signed(session.found_rows),
             SessionFunction::RowCount => signed(session.row_count.cast_unsigned()),
-            // Variables are said to take NULL.
+            // Servers describe system variables as nullable.
             SessionFunction::Warnings => {
                 format!("(IF(1,{},NULL)|0)", session.warnings).into_bytes()
             }
@@ -87,7 +87,7 @@ impl SessionCall {
     }
 }
 
-/// All calls of such functions.
+/// Finds all calls in a statement that must be replaced.
 pub(crate) fn all(
     pieces: &Pieces<'_>,
     catalog: &Catalog,
@@ -98,7 +98,7 @@ pub(crate) fn all(
     }
     let mut calls: Vec<_> =
         (0..pieces.len()).filter_map(|index| session_call(pieces, index)).collect();
-    // What a change of rows has set comes in its OK packet.
+    // A write returns the value that it set in its OK packet.
     let is_query = pieces.is_any_word(0, &["SELECT", "WITH", "DO", "VALUES"])
         || pieces.is(0, TokenKind::LeftParen);
     let is_asked = calls.iter().any(|call| call.function == SessionFunction::LastInsertId);
@@ -129,7 +129,7 @@ pub(crate) fn all(
     calls
 }
 
-/// Other texts for all of a call but its arguments.
+/// Replaces the text before and after a call's arguments.
 fn around(pieces: &Pieces<'_>, start: usize, before: &str, behind: &str) -> Vec<SessionCall> {
     let end = pieces.behind_parenthesis(start + 1);
     if !pieces.is(end - 1, TokenKind::RightParen) {
@@ -173,7 +173,7 @@ fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
             b"error_count" => call(1, SessionFunction::Errors),
             b"shardline_read_consistency" => call(1, SessionFunction::ReadConsistency),
             b"shardline_read_from" => call(1, SessionFunction::ReadFrom),
-            // Clients on the same host look there for a faster way to the server.
+            // Local clients read these to find a faster route to the server.
             b"socket" | b"global.socket" => call(1, SessionFunction::Socket),
             b"port" | b"global.port" => call(1, SessionFunction::Port),
             _ => None,
@@ -205,9 +205,9 @@ fn session_call(pieces: &Pieces<'_>, index: usize) -> Option<SessionCall> {
     };
     match (bare, &function) {
         (true, _) => call(3, function),
-        // It is a function without parentheses too.
+        // CURRENT_USER is also valid without parentheses.
         (false, SessionFunction::CurrentUser) => call(1, function),
-        // So is this one on MariaDB.
+        // So is CURRENT_ROLE on MariaDB.
         (false, SessionFunction::CurrentRole) if pieces.mode.is_mariadb() => call(1, function),
         (false, _) => None,
     }

@@ -1,5 +1,5 @@
-//! The clauses of a SELECT as ranges of pieces, found by their keywords outside
-//! parentheses. The tree has the meaning; this has the places.
+//! Locates the clauses of a SELECT as token ranges, by their keywords outside parentheses. The
+//! parse tree supplies the meaning; this module supplies the positions.
 
 use crate::{lexer::TokenKind, parse::Pieces, word::Marks};
 use smallvec::SmallVec;
@@ -12,7 +12,7 @@ pub(crate) struct OrderItem {
     pub(crate) descending: bool,
 }
 
-/// LIMIT: its pieces and the pieces of its numbers.
+/// A LIMIT clause: its token range and the token indexes of its numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LimitClause {
     pub(crate) pieces: Range<usize>,
@@ -20,29 +20,29 @@ pub(crate) struct LimitClause {
     pub(crate) offset: Option<usize>,
 }
 
-/// Where the clauses of one SELECT are.
+/// The token positions of the clauses of one SELECT.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) distinct: bool,
     pub(crate) items: Vec<Range<usize>>,
     pub(crate) list_end: usize,
-    /// What stands behind WHERE.
+    /// The WHERE condition.
     pub(crate) condition: Option<Range<usize>>,
-    /// Behind FROM and WHERE, where GROUP BY would stand.
+    /// The end of FROM and WHERE, where GROUP BY would start.
     pub(crate) filter_end: usize,
     pub(crate) group_by: Vec<Range<usize>>,
     pub(crate) rollup: bool,
-    /// What stands behind HAVING.
+    /// The HAVING condition.
     pub(crate) having: Option<Range<usize>>,
     pub(crate) order_by: Vec<OrderItem>,
-    /// ORDER BY with its keywords.
+    /// The ORDER BY clause, including its keywords.
     pub(crate) order_pieces: Range<usize>,
     pub(crate) limit: Option<LimitClause>,
     pub(crate) into: bool,
     pub(crate) end: usize,
 }
 
-/// Words between SELECT and its list.
+/// The modifiers allowed between SELECT and the select list.
 pub(crate) const QUANTIFIERS: &[&str] = &[
     "ALL",
     "DISTINCT",
@@ -70,10 +70,10 @@ enum Clause {
     Tail,
 }
 
-/// Words that make it another statement than one plain SELECT.
+/// Keywords that mark a statement as more than one plain SELECT.
 const OTHER_FORMS: &[&str] = &["UNION", "EXCEPT", "INTERSECT", "PROCEDURE", "FETCH"];
 
-/// All words that clauses start with, and those.
+/// All keywords that start a clause, plus `OTHER_FORMS`.
 pub(crate) const WORDS: &[&[&str]] = &[
     &["FROM", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "INTO", "LOCK", "FOR"],
     OTHER_FORMS,
@@ -119,7 +119,7 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
         let end = clauses.get(number + 1).map_or(pieces.len(), |(_, start, _)| *start);
         shape.add(pieces, clause, first, body..end)?;
     }
-    // To some servers `(1)` and `+1` are places of columns.
+    // Some servers treat `(1)` and `+1` as column positions.
     let may_be_place = |key: &Range<usize>| {
         key.len() > 1
             && key.clone().all(|at| {
@@ -141,7 +141,7 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<Shape> {
 
 fn clause_at(pieces: &Pieces<'_>, index: usize) -> Option<(Clause, usize)> {
     let word = |word: &str| pieces.is_word(index, word);
-    // `USE INDEX FOR ORDER BY (..)` begins nothing.
+    // `USE INDEX FOR ORDER BY (..)` does not start a clause.
     if !pieces.is(index, TokenKind::Word) || pieces.is_word(index.wrapping_sub(1), "FOR") {
         return None;
     }
@@ -167,7 +167,7 @@ fn clause_at(pieces: &Pieces<'_>, index: usize) -> Option<(Clause, usize)> {
     }
 }
 
-/// The keys that stand behind ORDER BY.
+/// Parses the keys of an ORDER BY clause.
 pub(crate) fn order_items(pieces: &Pieces<'_>, body: Range<usize>) -> Vec<OrderItem> {
     pieces
         .split_commas(body)
@@ -236,7 +236,7 @@ impl Shape {
     }
 }
 
-/// The items of a statement's first SELECT, or of RETURNING, whose last piece shows that they have no alias; for where no tree tells.
+/// Without a parse tree: the evidently unaliased items of the first SELECT, or of RETURNING.
 pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
     let mut verb = (0..pieces.len()).find(|at| !pieces.is(*at, TokenKind::LeftParen)).unwrap_or(0);
     let word = if pieces.is_any_word(verb, &["SELECT", "WITH", "CREATE", "ALTER"]) {
@@ -258,7 +258,7 @@ pub(crate) fn unnamed(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
     items
 }
 
-/// The items of the SELECT or RETURNING at this piece.
+/// The items of the SELECT or RETURNING at token `verb`.
 pub(crate) fn items_behind(pieces: &Pieces<'_>, verb: usize) -> Vec<Range<usize>> {
     let Some(start) = (verb + 1..pieces.len()).find(|at| !pieces.is_any_word(*at, QUANTIFIERS))
     else {
@@ -275,7 +275,7 @@ pub(crate) fn items_behind(pieces: &Pieces<'_>, verb: usize) -> Vec<Range<usize>
     pieces.split_commas(start..end.min(pieces.len()))
 }
 
-/// Where the ORDER BY begins that is about a whole UNION, EXCEPT or INTERSECT.
+/// The token index of the ORDER BY that applies to a whole UNION, EXCEPT or INTERSECT.
 pub(crate) fn order_of_union(pieces: &Pieces<'_>) -> Option<usize> {
     let mut top = std::iter::successors(Some(0), |at| Some(behind(pieces, *at)))
         .take_while(|at| *at < pieces.len());
@@ -283,7 +283,7 @@ pub(crate) fn order_of_union(pieces: &Pieces<'_>) -> Option<usize> {
     top.find(|at| matches!(clause_at(pieces, *at), Some((Clause::OrderBy, _))))
 }
 
-/// The next piece that is not within parentheses which open here.
+/// The next token, skipping a parenthesized group that opens at `at`.
 fn behind(pieces: &Pieces<'_>, at: usize) -> usize {
     if pieces.is(at, TokenKind::LeftParen) { pieces.behind_parenthesis(at) } else { at + 1 }
 }

@@ -1,7 +1,7 @@
-//! Rows of others: while units are on their way, a shard may hold rows that it does not own. A
-//! statement that one shard answers by its key never meets them. One that runs on several
-//! shards gets a condition beside its WHERE, on those shards that need it: on one table, since
-//! all its sharded tables are tied by their shard keys, and that one is kept by all joins.
+//! Ownership filters. During a move, a shard may hold rows that it does not own. A statement routed
+//! to one shard by key never sees them; a cross-shard statement gets an extra WHERE condition on
+//! the affected shards. Filtering one table is enough, because all sharded tables are joined on
+//! their shard keys and the chosen table is preserved by every outer join.
 
 use crate::{
     bind::{Facts, Instance},
@@ -24,25 +24,25 @@ use std::{
     sync::Arc,
 };
 
-/// The conditions of one statement.
+/// The ownership filters of one statement.
 #[derive(Debug, Default)]
 pub(crate) struct Strangers {
-    /// True for the rows of others, in parentheses.
+    /// Per shard, a parenthesized condition that matches the unowned rows.
     conditions: BTreeMap<ShardId, String>,
     place: WherePlace,
 }
 
-/// Where a condition goes.
+/// Where to splice a condition into a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WherePlace {
-    /// What stands behind WHERE.
+    /// The WHERE condition, if there is one.
     pub(crate) body: Option<Range<usize>>,
-    /// Where WHERE would stand, or its body ends.
+    /// The end of the WHERE condition, or where the clause would start.
     pub(crate) end: usize,
 }
 
 impl WherePlace {
-    /// That of an UPDATE or DELETE.
+    /// Locates the WHERE clause of an UPDATE or DELETE.
     pub(crate) fn of_change(pieces: &Pieces<'_>) -> Self {
         let mut index = 0;
         let mut start = None;
@@ -65,10 +65,10 @@ impl WherePlace {
 }
 
 impl Strangers {
-    /// What the shards of a statement need.
+    /// Builds the filters that a statement needs.
     ///
     /// # Errors
-    /// No table is there on which the condition would mean the right thing.
+    /// No table can be filtered without changing the statement's meaning.
     pub(crate) fn of(facts: &Facts, catalog: &Catalog, place: WherePlace) -> Result<Self, Refusal> {
         if catalog.moves.is_empty() && catalog.reshards.is_empty() {
             return Ok(Self::default());
@@ -91,8 +91,9 @@ impl Strangers {
         match conditions {
             Some(conditions) => Ok(Self { conditions, place }),
             None => Err(Refusal::not_supported(
-                "rows of its tables are being moved, and there is no table of which the rows of others can be left out",
-                "wait until SHOW JOBS says that the job is over, or give the shard key a value in WHERE",
+                "rows are being moved between shards, and unowned rows cannot be filtered out of \
+                 this statement",
+                "wait for the job (see SHOW JOBS), or add a shard key value to WHERE",
             )),
         }
     }
@@ -110,7 +111,7 @@ impl Strangers {
             (_, false) => format!("{}.{}.", quote(&bound.database), quote(&bound.name)),
         };
         let table = bound.table.as_ref()?;
-        // All sharded tables of the statement have this placement, and so have their own rows.
+        // All the statement's sharded tables share this placement, and so the same owners.
         let anew = facts.instances.iter().filter_map(|instance| spread_anew(instance, catalog));
         let shards: BTreeSet<ShardId> = anew.flat_map(|one| one.strangers()).copied().collect();
         match shards.is_empty() {
@@ -119,7 +120,7 @@ impl Strangers {
         }
     }
 
-    /// The shards of these that hold rows of others, for EXPLAIN.
+    /// The EXPLAIN text that lists which of `shards` hold unowned rows.
     pub(crate) fn reason(&self, shards: impl Iterator<Item = ShardId>) -> String {
         let found: Vec<String> = shards
             .filter(|shard| self.conditions.contains_key(shard))
@@ -127,11 +128,11 @@ impl Strangers {
             .collect();
         match found.is_empty() {
             true => String::new(),
-            false => format!("; rows of others are left out on {}", found.join(", ")),
+            false => format!("; unowned rows are filtered out on {}", found.join(", ")),
         }
     }
 
-    /// The edits for one shard; they come before others at the same place.
+    /// The edits for one shard; they precede others at the same position.
     pub(crate) fn edits(&self, shard: ShardId) -> Vec<Edit> {
         let Some(condition) = self.conditions.get(&shard) else { return Vec::new() };
         let end = self.place.end;
@@ -146,7 +147,7 @@ impl Strangers {
     }
 }
 
-/// What is true for the rows of others in one table, whose columns are named behind `prefix`.
+/// Per shard, the condition for a table's unowned rows, with columns qualified by `prefix`.
 pub(crate) fn of_table(
     table: &Table,
     prefix: &str,
@@ -173,7 +174,7 @@ pub(crate) fn of_table(
     Some(units.into_iter().map(|(shard, units)| (shard, condition(units))).collect())
 }
 
-/// What is true for the rows that shards do not own. No move of units is under way beside.
+/// Per shard, the condition for unowned rows during a reshard, when no unit move is running.
 fn not_owned(
     table: &Table,
     prefix: &str,
@@ -191,13 +192,13 @@ fn key_columns(table: &Table, prefix: &str) -> Vec<String> {
     names.iter().map(|name| format!("{prefix}{}", quote_identifier(name))).collect()
 }
 
-/// How a table is spread anew, if it is.
+/// The table's reshard, if one is in progress.
 fn spread_anew<'c>(instance: &Instance, catalog: &'c Catalog) -> Option<&'c Arc<Reshard>> {
     catalog.reshard_of(instance.table.as_ref()?.id)
 }
 
-/// Adds units to those of other moves. Slots become one list of runs, so that the slot of a
-/// row is compared with as few as may be.
+/// Adds units to those of other moves. Slot ranges are coalesced to minimize the comparisons per
+/// row.
 fn add(all: &mut Vec<Units>, units: &Units) {
     let Units::Slots(more) = units else {
         all.push(units.clone());

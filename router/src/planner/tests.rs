@@ -25,7 +25,7 @@ pub(crate) struct Case {
     pub(crate) params: Option<String>,
     pub(crate) shards: u32,
     pub(crate) explicit: bool,
-    /// Moves, as `planner/tests/moves.rs` reads them.
+    /// Moves, in the notation of the `moves` module.
     pub(crate) moves: Vec<String>,
 }
 
@@ -62,12 +62,12 @@ pub(crate) fn session() -> SessionValues {
     }
 }
 
-/// Plans and binds, giving out ids from 1001 when they are asked for.
+/// Plans and binds a statement, generating ids from 1001 on demand.
 pub(crate) fn plan(case: &Case, catalog: &Catalog, sql: &[u8]) -> Result<Plan, Refusal> {
     planned(case, catalog, sql).map(|(plan, _)| plan)
 }
 
-/// The same, with what it touches.
+/// Like [`plan`], also returning the write set.
 pub(crate) fn planned(
     case: &Case,
     catalog: &Catalog,
@@ -76,7 +76,7 @@ pub(crate) fn planned(
     waiting(case, catalog, sql).map(|(plan, touches, _)| (plan, touches))
 }
 
-/// The same, with what it waits for.
+/// Like [`planned`], also returning the moves to wait for.
 pub(crate) fn waiting(
     case: &Case,
     catalog: &Catalog,
@@ -141,7 +141,7 @@ fn check(file: &str) {
     });
 }
 
-/// Checks what `render` makes of each case.
+/// Compares the output of `render` with each case in `file`.
 pub(crate) fn check_with(file: &str, render: impl Fn(&Case, &Catalog, &[u8]) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(file);
     let text = std::fs::read_to_string(&path).unwrap();

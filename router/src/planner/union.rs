@@ -1,6 +1,6 @@
-//! Set operations whose arms the shards can answer, each planned as a query of its own. A UNION of plain rows runs whole
-//! on every shard and is merged as a stream ([`rows`]). Arms that are about groups have these merged, and one server does the rest
-//! with them. Either way the types of the columns are those that a server finds for the whole.
+//! Set operations whose arms can each be planned as a scatter. A UNION of plain rows runs whole on
+//! every shard and is merged as a stream ([`rows`]). For grouped arms, the groups are merged and
+//! one server does the rest. In both cases a server derives the column types of the whole.
 
 mod rows;
 
@@ -16,7 +16,7 @@ use crate::{
 };
 use std::ops::Range;
 
-/// Most arms that are planned one by one.
+/// Maximum number of arms that are planned individually.
 const ARMS_MAX: usize = 64;
 const OPERATORS: &[&str] = &["UNION", "EXCEPT", "INTERSECT"];
 
@@ -25,18 +25,18 @@ struct Union<'a> {
     form: &'a ReadForm,
     editor: &'a Editor<'a>,
     pieces: &'a Pieces<'a>,
-    /// Where each is, without its parentheses.
+    /// Each arm's token range, without parentheses, and its plan.
     arms: Vec<(Range<usize>, Part<'a>)>,
-    /// The first piece of what stands between two arms.
+    /// Token index of each set operator.
     operators: Vec<usize>,
-    /// ORDER BY and LIMIT of the whole.
+    /// The ORDER BY and LIMIT of the whole statement.
     tail: Range<usize>,
 }
 
-/// The plan for one execution; None where it is no set operation, or its rows have to be brought to one server.
+/// Builds the plan for one execution; `None` if this strategy does not apply.
 pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Plan> {
     let pieces = editor.pieces().ok()?;
-    // An arm is cut out as it is written, which must not cut a comment that counts.
+    // Arms are extracted verbatim, which must not split an executable comment.
     let has_comment = [b"/*!".as_slice(), b"/*M!"]
         .iter()
         .any(|mark| memchr::memmem::find(pieces.sql, mark).is_some());
@@ -50,7 +50,7 @@ pub(crate) fn bind(form: &ReadForm, editor: &Editor<'_>) -> Option<Plan> {
     }
 }
 
-/// The first piece from `at` on, outside parentheses, that ends an arm.
+/// The first token from `at` on, outside parentheses, that ends an arm.
 fn end_of_arm(pieces: &Pieces<'_>, mut at: usize) -> usize {
     while at < pieces.len()
         && !pieces.is_any_word(at, OPERATORS)
@@ -98,15 +98,15 @@ impl<'a> Union<'a> {
         (!reads).then_some(Self { form, editor, pieces, arms, operators, tail })
     }
 
-    /// The plan where all arms are about groups.
+    /// Builds the plan for a statement whose arms are all grouped.
     fn groups(&self) -> Option<Compute> {
         let (mut edits, mut all) = (Vec::new(), Vec::new());
         for (number, (arm, part)) in self.arms.iter().enumerate() {
             let (form, input) = (part.form()?, part.input());
             let editor = Editor { template: &part.template, input: &input };
             let pieces = editor.pieces().ok()?;
-            // As a column a quotient has lost digits that another arm's type has room for, and a computed text no longer
-            // yields to another arm's collation.
+            // Stored in a column, a quotient loses digits that another arm's type could hold, and a
+            // computed string is no longer coercible to another arm's collation.
             let loses = (0..form.shape.list_end)
                 .any(|at| pieces.text(at) == b"/" || pieces.is_word(at, "AVG"))
                 || form.items.iter().any(|item| item.kind == ItemKind::Other);

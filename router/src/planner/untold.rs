@@ -1,5 +1,5 @@
-//! Statements that the parser does not understand but a server may: they go through
-//! untouched when every table that they could name is on one shard.
+//! Unparsed statements, which the parser rejects but a server may accept. They pass through
+//! unchanged if every table that they might reference is on one shard.
 
 use crate::{
     bind::{find_table, is_built_in},
@@ -21,14 +21,14 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
-/// What such a statement's tables allow.
+/// The tables that an unparsed statement might reference.
 #[derive(Debug, Default)]
 struct Candidates {
-    /// Shards on which sharded and single tables are.
+    /// The shards that hold its sharded and single tables.
     shards: BTreeSet<ShardId>,
     broadcast: bool,
     tables: Vec<Arc<Table>>,
-    /// A view, whose tables are not known.
+    /// Whether it may reference a view, whose tables are unknown.
     view: bool,
 }
 
@@ -51,7 +51,7 @@ impl Candidates {
     }
 }
 
-/// Plans by names alone.
+/// Plans a statement from its identifiers alone.
 pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form, Refusal> {
     let pieces = context.pieces;
     let refuse = || Err(context.refuse_not_understood(error));
@@ -67,7 +67,7 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
     let words = 0..pieces.len();
     let assigns_variables =
         if reads { functions::leaves_values(pieces) } else { functions::assigns_variables(pieces) };
-    // Replicas have no numbers to give.
+    // Sequences cannot be used on replicas.
     let locks = sequence::is_changed(pieces)
         || words.clone().any(|i| crate::parse::locking_clause(pieces, i) > 0);
     let returning = words.clone().any(|i| pieces.is_word(i, "RETURNING"));
@@ -130,7 +130,7 @@ pub(crate) fn plan(context: &Context<'_>, error: &NotUnderstood) -> Result<Form,
     Ok(Form::Fixed(Fixed { target, traits, insert_id, named_id: None, touching }))
 }
 
-/// A query of which all rows of all tables that it could name are brought to one server.
+/// Plans a query by materializing every table that it might reference, in full.
 fn everywhere(
     context: &Context<'_>,
     candidates: Candidates,
@@ -160,12 +160,12 @@ fn everywhere(
     }
 }
 
-/// All tables that a statement could name.
+/// All tables that a statement might reference.
 pub(crate) fn tables(context: &Context<'_>) -> Vec<Arc<Table>> {
     candidates(context).tables
 }
 
-/// The names that stand where tables do and that neither the catalog, the servers nor WITH define.
+/// Names in table positions that are not catalog tables, built-in tables or CTEs.
 pub(crate) fn unknown_tables(context: &Context<'_>) -> Vec<(String, String)> {
     let pieces = context.pieces;
     let defines = |at: usize| {
@@ -184,12 +184,12 @@ pub(crate) fn unknown_tables(context: &Context<'_>) -> Vec<(String, String)> {
     places::tables(pieces).iter().filter_map(unknown).collect()
 }
 
-/// The groups of all tables that a statement could name.
+/// The colocation groups of all tables that a statement might reference.
 pub(crate) fn groups(context: &Context<'_>) -> Vec<GroupId> {
     tables(context).iter().filter_map(|table| Some(table.sharding()?.group)).collect()
 }
 
-/// Every identifier that could be a table of the catalog, whatever it really is.
+/// Collects every identifier that matches a catalog table, whatever its actual role.
 fn candidates(context: &Context<'_>) -> Candidates {
     let pieces = context.pieces;
     let mut candidates = Candidates::default();
@@ -217,7 +217,7 @@ fn candidates(context: &Context<'_>) -> Candidates {
     candidates
 }
 
-/// Whether a name is given there, or qualifies a column, so that no table is named.
+/// Whether an identifier defines an alias or qualifies a column, instead of naming a table.
 fn is_alias(pieces: &Pieces<'_>, index: usize) -> bool {
     let given = |before| pieces.is_word(before, "AS") || pieces.is(before, TokenKind::RightParen);
     pieces.is(index + 1, TokenKind::Dot) || index.checked_sub(1).is_some_and(given)

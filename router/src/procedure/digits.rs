@@ -1,4 +1,4 @@
-//! A variable gets all digits of a quotient, of which a result shows a few.
+//! Preserves the full precision of a quotient assigned to a variable; a result set rounds it.
 
 use crate::{
     lexer::{SqlMode, TokenKind},
@@ -8,7 +8,7 @@ use crate::{
     splice::{ALL_DIGITS, Edit, Splicer},
 };
 
-/// A query that shows them in the columns whose places are `wanted`; None where it has no quotient there.
+/// Rewrites the `wanted` columns to return all decimals; None if the query does not divide.
 pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: impl Fn(usize) -> bool) -> Option<Vec<u8>> {
     let pieces = Pieces::of(sql, mode).ok()?;
     let divides = |at: usize| pieces.is(at, TokenKind::Slash) || pieces.is_word(at, "AVG");

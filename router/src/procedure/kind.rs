@@ -1,25 +1,25 @@
-//! The types of variables: which values are of a type as they are, so that no server need convert them.
+//! Types of procedure variables, and which values fit them without conversion by a server.
 
 use crate::{cursor::Cursor, plan::Refusal};
 
 /// A declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Whatever comes: what a CASE statement compares.
+    /// Untyped: the operand of a CASE statement.
     Any,
-    /// A type of SQL.
+    /// An SQL data type.
     Declared {
-        /// As it is written.
+        /// The type as written.
         text: String,
-        /// Values of it that need no conversion.
+        /// The values that need no conversion.
         plain: Plain,
-        /// Whether it has a character set, and says which.
+        /// The source of its character set, if it has one.
         charset: Charset,
     },
 }
 
 impl Kind {
-    /// Whether it is a number with digits behind the point.
+    /// Whether it is a decimal or floating-point type.
     pub fn has_fraction(&self) -> bool {
         let Kind::Declared { text, .. } = self else { return false };
         DECIMALS.iter().chain(&["FLOAT", "DOUBLE", "REAL"]).any(|name| {
@@ -28,38 +28,38 @@ impl Kind {
     }
 }
 
-/// Values that are of a type already.
+/// The values that fit a type without conversion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Plain {
-    /// Integers between these.
+    /// Integers in this inclusive range.
     Integers(i64, i64),
-    /// Numbers with so many digits, and so many of them behind the point.
+    /// Decimals with this precision and scale.
     Decimals(u32, u32),
-    /// Texts of at most so many characters.
+    /// Strings of at most this many characters.
     Texts(usize),
     /// Dates.
     Dates,
-    /// Dates with times, without fractions.
+    /// Datetimes without fractional seconds.
     Moments,
-    /// None: a server converts them all.
+    /// No values: a server must convert all of them.
     None,
 }
 
 /// Where a type's character set comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Charset {
-    /// It has none.
+    /// The type has no character set.
     None,
-    /// The database's is meant.
+    /// The database default.
     Database,
-    /// It is written.
+    /// Specified in the declaration.
     Written {
-        /// The collation, if that is written.
+        /// The collation, if specified.
         collation: Option<String>,
     },
 }
 
-/// Integer types, with their least and greatest values.
+/// Integer types, with their minimum and maximum values.
 const INTEGERS: &[(&str, i64, i64)] = &[
     ("TINYINT", -128, 127),
     ("SMALLINT", -32_768, 32_767),
@@ -71,7 +71,7 @@ const INTEGERS: &[(&str, i64, i64)] = &[
     ("BOOLEAN", -128, 127),
 ];
 const DECIMALS: &[&str] = &["DECIMAL", "DEC", "NUMERIC", "FIXED"];
-/// Texts without a length of their own, with the characters that surely fit.
+/// TEXT types, with the number of characters that always fit.
 const TEXTS: &[(&str, usize)] =
     &[("TINYTEXT", 63), ("TEXT", 16_383), ("MEDIUMTEXT", 4_000_000), ("LONGTEXT", 4_000_000)];
 const OTHERS: &[&str] = &[
@@ -137,7 +137,7 @@ impl Kind {
             } else if is(&["VARCHAR"]) {
                 (Plain::Texts(length(0)), true)
             } else if is(&["CHAR", "CHARACTER"]) {
-                // Spaces at the end are lost.
+                // CHAR strips trailing spaces.
                 (Plain::None, true)
             } else if let Some((_, length)) = TEXTS.iter().find(|(name, _)| *name == word) {
                 (Plain::Texts(*length), true)
@@ -161,7 +161,7 @@ impl Kind {
 
 fn refused(text: &str, cursor: &Cursor<'_, '_>) -> Refusal {
     Refusal::not_supported(
-        format!("a variable of a procedure has the type {text} (near {})", cursor.shown()),
-        "declare it as a number, a text, bytes, a date or a time",
+        format!("unsupported procedure variable type {text} (near {})", cursor.shown()),
+        "use a numeric, string, binary, date or time type",
     )
 }

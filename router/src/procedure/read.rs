@@ -1,4 +1,4 @@
-//! The grammar of stored procedures: from a definition's tokens to a program.
+//! Parser that compiles a stored procedure definition into a program.
 
 mod branch;
 mod declare;
@@ -15,15 +15,15 @@ use crate::{
 };
 use std::{ops::Range, sync::Arc};
 
-/// Statements inside one another.
+/// Maximum nesting depth of statements.
 const DEPTH_MAX: usize = 64;
-/// Instructions of one procedure.
+/// Maximum number of instructions in one procedure.
 const CODE_MAX: usize = 100_000;
 
-/// Reads `CREATE .. PROCEDURE`, or the same from the word PROCEDURE on.
+/// Compiles `CREATE .. PROCEDURE`, or its text from the keyword PROCEDURE onwards.
 ///
 /// # Errors
-/// It is none, or has what is not done over shards; servers find more that is wrong.
+/// The definition is invalid or uses an unsupported feature. The servers check more.
 pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
     let at = (0..tokens.len()).find(|index| tokens.is_keyword(*index, "PROCEDURE"));
@@ -33,10 +33,10 @@ pub fn read(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     reader.whole()
 }
 
-/// Reads a CALL that a client sends, as a program of one step.
+/// Compiles a client's CALL into a one-instruction program.
 ///
 /// # Errors
-/// It is none.
+/// The statement is invalid.
 pub fn read_call(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
     let tokens = Lexer::tokenize(sql, mode)?;
     Reader::new(Cursor::new(&tokens)).whole()
@@ -45,16 +45,16 @@ pub fn read_call(sql: &[u8], mode: SqlMode) -> Result<Procedure, Refusal> {
 struct Reader<'t, 'a> {
     cursor: Cursor<'t, 'a>,
     procedure: Procedure,
-    /// What is declared in the blocks around the place.
+    /// The declarations of the enclosing blocks, innermost last.
     scopes: Vec<Scope>,
     labels: Vec<Label>,
-    /// Blocks that are open when the program is there.
+    /// Number of blocks open at the current instruction.
     open: usize,
-    /// Statements around the place.
+    /// Current statement nesting depth.
     depth: usize,
 }
 
-/// What one block declares.
+/// The declarations of one block.
 #[derive(Default)]
 struct Scope {
     variables: Vec<(String, usize)>,
@@ -65,11 +65,11 @@ struct Scope {
 
 struct Label {
     name: Option<String>,
-    /// Blocks that are open around it.
+    /// Number of blocks that enclose the label.
     open: usize,
-    /// Where ITERATE goes; a block has no such place.
+    /// The target of ITERATE; None for a block.
     again: Option<usize>,
-    /// Jumps to its end.
+    /// LEAVE jumps to patch when its end is known.
     leaving: Vec<usize>,
 }
 
@@ -98,7 +98,7 @@ impl<'t, 'a> Reader<'t, 'a> {
         }
     }
 
-    /// One statement to the end of the text.
+    /// Parses one statement that must span the rest of the text.
     fn whole(mut self) -> Result<Procedure, Refusal> {
         self.statement()?;
         self.cursor.accept_kind(TokenKind::Semicolon);
@@ -154,7 +154,7 @@ impl<'t, 'a> Reader<'t, 'a> {
         variable
     }
 
-    /// The name, the parameters and what is said about the procedure.
+    /// Parses the name, parameters and characteristics.
     fn head(&mut self) -> Result<(), Refusal> {
         self.cursor.accept("IF NOT EXISTS");
         self.cursor.table(Some(""))?;
@@ -168,7 +168,7 @@ impl<'t, 'a> Reader<'t, 'a> {
                 self.cursor.accept("IN");
                 Direction::In
             };
-            let name = self.name("a parameter's name")?;
+            let name = self.name("a parameter name")?;
             let kind = Kind::read(&mut self.cursor, &[])?;
             self.declare(name, kind);
             self.procedure.parameters.push(direction);
@@ -193,7 +193,7 @@ impl<'t, 'a> Reader<'t, 'a> {
         }
     }
 
-    /// The tokens up to one of these words or a semicolon, outside of CASE .. END.
+    /// Consumes tokens up to a semicolon, or up to one of `words` outside CASE .. END.
     fn until(&mut self, words: &[&str]) -> Range<usize> {
         let first = self.cursor.index;
         let mut cases = 0_usize;
@@ -230,7 +230,7 @@ impl<'t, 'a> Reader<'t, 'a> {
     fn statement(&mut self) -> Result<(), Refusal> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(self.cursor.unexpected("fewer statements inside one another"));
+            return Err(self.cursor.unexpected("fewer nested statements"));
         }
         let label = match self.cursor.tokens.kind(self.cursor.index + 1) {
             Some(TokenKind::Colon) => self.cursor.identifier(),
@@ -286,17 +286,14 @@ impl<'t, 'a> Reader<'t, 'a> {
         }
         if label.is_some() || self.cursor.is("FOR") {
             return Err(Refusal::not_supported(
-                format!(
-                    "a procedure has {} where a block or a loop is expected",
-                    self.cursor.shown()
-                ),
+                format!("expected a block or a supported loop near {}", self.cursor.shown()),
                 "write loops with WHILE, REPEAT or LOOP",
             ));
         }
         self.plain()
     }
 
-    /// A loop; its condition is the instruction that is given back, if it stands before it.
+    /// Compiles a loop. `body` returns the index of its leading test instruction, if any.
     fn looped(
         &mut self,
         name: Option<String>,
@@ -319,12 +316,12 @@ impl<'t, 'a> Reader<'t, 'a> {
             label.leaving.into_iter().for_each(|jump| self.land(jump));
         }
         if !matches!(self.cursor.kind(), None | Some(TokenKind::Semicolon)) {
-            self.name("the label or ;")?;
+            self.name("an end label or ;")?;
         }
         Ok(())
     }
 
-    /// Statements up to one of these words.
+    /// Parses statements up to one of the keywords in `ends`.
     fn list(&mut self, ends: &[&str]) -> Result<(), Refusal> {
         while !ends.iter().any(|end| self.cursor.is(end)) {
             self.statement()?;

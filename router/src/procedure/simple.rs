@@ -1,4 +1,4 @@
-//! Expressions of integers alone, as loops have them: they are computed here, and no server is asked.
+//! Evaluates integer-only expressions, typical of loops, without a round trip to a server.
 
 use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 
@@ -7,19 +7,19 @@ use sqlparser::ast::{BinaryOperator, Expr, UnaryOperator, Value};
 pub enum Simple {
     /// A number; None is NULL.
     Number(Option<i64>),
-    /// A variable.
+    /// A variable, by index.
     Variable(usize),
     /// NOT.
     Not(Box<Simple>),
-    /// IS NULL; IS NOT NULL where it is false.
+    /// IS NULL if the flag is true, else IS NOT NULL.
     IsNull(Box<Simple>, bool),
-    /// Two of them with something between.
+    /// A binary operation.
     Two(Box<Simple>, Operator, Box<Simple>),
 }
 
-/// What stands between two of them.
+/// A binary operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "their names say it")]
+#[allow(missing_docs, reason = "the variants are self-explanatory")]
 pub enum Operator {
     Plus,
     Minus,
@@ -35,7 +35,7 @@ pub enum Operator {
 }
 
 impl Simple {
-    /// None when there is more in it.
+    /// Converts an expression; None if it uses anything else.
     pub(super) fn of(expr: &Expr, variable: &dyn Fn(&str) -> Option<usize>) -> Option<Self> {
         let inner = |expr: &Expr| Self::of(expr, variable).map(Box::new);
         Some(match expr {
@@ -75,8 +75,8 @@ impl Simple {
         })
     }
 
-    /// Its value, or NULL as None inside; None when a server must say it: a variable is no integer (`variable` has
-    /// no value of it), or the result is none.
+    /// Evaluates the expression; `Some(None)` is NULL. None means that a server must evaluate it:
+    /// `variable` returned None for a non-integer, or the result overflows.
     pub fn value(&self, variable: &dyn Fn(usize) -> Option<Option<i64>>) -> Option<Option<i64>> {
         let truth = |value: bool| Some(Some(i64::from(value)));
         match self {

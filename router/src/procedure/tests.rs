@@ -1,4 +1,4 @@
-//! Definitions as programs.
+//! Tests of the procedure compiler.
 
 use super::*;
 use crate::lexer::SqlMode;

@@ -1,5 +1,5 @@
-//! SQL with places for variables' values. A name means a variable where it stands for a value, also where a table has a
-//! column of that name, as on the servers; names of tables, aliases and assigned columns stay what they are.
+//! SQL text with placeholders for procedure variables. As on the servers, a variable shadows a
+//! column wherever a value is expected; table names, aliases and assigned columns are unaffected.
 
 use super::Simple;
 use crate::{
@@ -19,34 +19,34 @@ use std::{
     ops::{ControlFlow, Range},
 };
 
-/// SQL with places for variables' values.
+/// SQL text with placeholders for variables.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Text {
-    /// Its parts, in order.
+    /// The fragments, in order.
     pub parts: Vec<Part>,
-    /// The same, when it is an expression of integers.
+    /// The locally evaluable form, if this is an integer expression.
     pub simple: Option<Simple>,
 }
 
-/// A part of a text.
+/// A fragment of a [`Text`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum Part {
-    /// As it is written.
+    /// Verbatim SQL.
     Sql(Vec<u8>),
     /// A variable's value.
     Value(usize, Form),
 }
 
-/// How a value is written.
+/// How a variable's value is rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// As a bare literal, by which statements are routed; what it is compared with or stored in gives it its type.
+    /// A bare literal, usable for routing; the comparison or assignment determines its type.
     Bare,
-    /// With its own type.
+    /// Converted to the variable's declared type.
     Typed,
-    /// As an expression that is no column's number.
+    /// An expression that ORDER BY and GROUP BY cannot mistake for a column position.
     Sorted,
-    /// In a column of a result, by which clients see the declared type.
+    /// A result column, whose metadata shows the declared type.
     Shown,
 }
 
@@ -56,13 +56,13 @@ impl Text {
         Text { parts: vec![Part::Sql(sql.to_vec())], simple: None }
     }
 
-    /// This behind something.
+    /// Prepends `sql`.
     pub(super) fn behind(mut self, sql: &[u8]) -> Self {
         self.parts.insert(0, Part::Sql(sql.to_vec()));
         self
     }
 
-    /// Whether it equals a variable.
+    /// Builds the comparison `variable = (self)`.
     pub(super) fn equals(self, variable: usize) -> Self {
         let equal = |simple| {
             let compared = Box::new(Simple::Variable(variable));
@@ -75,7 +75,7 @@ impl Text {
         Text { simple, ..text }
     }
 
-    /// The variable that it is, if it is nothing else.
+    /// Returns the variable if the text consists of nothing else.
     pub(super) fn variable(&self) -> Option<usize> {
         let filled = |part: &&Part| !matches!(part, Part::Sql(sql) if sql.trim_ascii().is_empty());
         let mut parts = self.parts.iter().filter(filled);
@@ -86,10 +86,10 @@ impl Text {
     }
 }
 
-/// Which variable a name means.
+/// Resolves a name to a variable index.
 pub(super) type Names<'a> = dyn Fn(&str) -> Option<usize> + 'a;
 
-/// What stands before an expression, to make it a statement.
+/// The prefix that turns an expression into a statement.
 const BEFORE: &[u8] = b"SELECT ";
 
 /// Finds the variables in an expression.
@@ -110,7 +110,7 @@ pub(super) fn expression(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result
         Some(Part::Sql(first)) if first.starts_with(BEFORE) && !sql.trim_ascii().is_empty() => {
             first.drain(..BEFORE.len());
         }
-        _ => return Err(Refusal::syntax("an expression is missing", "write one there")),
+        _ => return Err(Refusal::syntax("missing expression", "add an expression")),
     }
     Ok(Text { simple, ..text })
 }
@@ -120,16 +120,16 @@ pub(super) fn statement(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<
     with_places(&Pieces::of(sql, mode)?, names, Named::All)
 }
 
-/// Finds the variables in a query whose rows no client sees.
+/// Finds the variables in a query whose rows are not sent to the client.
 pub(super) fn query(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<Text, Refusal> {
     with_places(&Pieces::of(sql, mode)?, names, Named::Inside)
 }
 
-/// Which columns of queries keep the names that they have from variables.
+/// Which select items get an alias to keep their name when a variable is substituted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Named {
     All,
-    /// Not the statement's own.
+    /// Only those of subqueries.
     Inside,
 }
 
@@ -146,17 +146,17 @@ fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<T
     let parsed = parse::parse(pieces).map_err(|unknown| {
         let name = pieces.identifier(first).unwrap_or_default();
         Refusal::not_supported(
-            format!("in a procedure, '{name}' may be a variable or not: {}", unknown.reason),
-            "give the variable a name that nothing else has in the statement",
+            format!("cannot determine whether '{name}' is a variable: {}", unknown.reason),
+            "rename the variable so that no other name in the statement matches it",
         )
     })?;
     let mut finder =
         Finder { names, found: BTreeMap::new(), bare: HashSet::new(), items: Vec::new() };
-    // It never breaks off.
+    // This visitor never breaks.
     let _ = parsed.statement.walk(&mut finder);
     let aliases = match which {
         Named::All => finder.aliases(&parsed.statement, pieces),
-        // The expression begins behind SELECT.
+        // Skip the expression itself, which directly follows SELECT.
         Named::Inside => finder.items.iter().filter(|at| **at > 1).map(|at| *at..*at + 1).collect(),
     };
     if which == Named::All && matches!(&*parsed.statement, Statement::Query(_)) {
@@ -173,11 +173,11 @@ fn with_places(pieces: &Pieces<'_>, names: &Names<'_>, which: Named) -> Result<T
 
 struct Finder<'a> {
     names: &'a Names<'a>,
-    /// Pieces that are variables, and how their values are written.
+    /// The pieces that are variables, each with its variable index and form.
     found: BTreeMap<usize, (usize, Form)>,
-    /// Pieces whose values get a type from what stands beside them, or that are no variables: None.
+    /// Pieces typed by their context (true), or that are columns and not variables (false).
     bare: HashSet<(usize, bool)>,
-    /// Variables that are columns of a query, without a name of their own.
+    /// Variables that form an unaliased select item.
     items: Vec<usize>,
 }
 
@@ -206,7 +206,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Names for the columns of the statement's own SELECT that have variables in them.
+    /// Returns the select items that contain variables and need an alias.
     fn aliases(&self, statement: &Statement, pieces: &Pieces<'_>) -> Vec<Range<usize>> {
         let own = |index: &usize| *index..*index + 1;
         let mut aliases: Vec<_> = self.items.iter().map(own).collect();
@@ -307,7 +307,7 @@ impl Visitor for Finder<'_> {
             }
             Expr::InList { list, .. } => self.bare(list),
             Expr::Between { low, high, .. } => self.bare([&**low, &**high]),
-            // VALUES(column) and DEFAULT(column) are about columns.
+            // VALUES(column) and DEFAULT(column) refer to columns.
             Expr::Function(call)
                 if matches!(&call.args, FunctionArguments::List(_))
                     && ["VALUES", "VALUE", "DEFAULT"]

@@ -1,4 +1,4 @@
-//! Privileges for statements that change or show definitions.
+//! Privileges required by DDL and by statements that show the schema.
 
 use super::{Asked, Need, tokens_from};
 use crate::{
@@ -117,7 +117,7 @@ impl Asked<'_> {
         }
     }
 
-    /// The source of `CREATE TEMPORARY TABLE name [(] LIKE source`.
+    /// Requires SELECT on the source of `CREATE TEMPORARY TABLE name [(] LIKE source`.
     pub(super) fn of_like(&mut self, tokens: &Tokens<'_>) {
         let Some(table) = (0..tokens.len()).find(|at| tokens.is_keyword(*at, "TABLE")) else {
             return;
@@ -181,7 +181,7 @@ impl Asked<'_> {
                 self.of_definer(tokens);
                 self.of_calls(&pieces, Some(&table.database));
             }
-            // Its table is not named.
+            // DROP TRIGGER does not name the table.
             TriggerStatement::Drop { name, .. } => {
                 let name = name.database.clone();
                 self.add(Need::Database { name, privileges: Privileges::TRIGGER });
@@ -204,7 +204,7 @@ impl Asked<'_> {
         }
     }
 
-    /// A plan shows what the statement's views are made of.
+    /// Adds requirements for the statement's views, since a plan reveals their definitions.
     pub(super) fn of_explained_views(&mut self) {
         for need in self.needs.clone() {
             if let Need::Table { name, .. } = need
@@ -216,7 +216,7 @@ impl Asked<'_> {
         }
     }
 
-    /// SHOW and DESCRIBE that any one shard answers.
+    /// Adds the requirements of a SHOW or DESCRIBE that any shard can answer.
     pub(super) fn of_shown(&mut self, tokens: &Tokens<'_>) {
         let cursor = Cursor { tokens, index: 0 };
         if let Some(condition) = (0..tokens.len()).find(|at| tokens.is_keyword(*at, "WHERE")) {

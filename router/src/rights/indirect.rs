@@ -1,5 +1,5 @@
-//! Privileges on what a statement reaches indirectly: files and stored functions through calls, and
-//! files and other tables through table options.
+//! Privileges for indirect access: to files and stored functions through calls, and to files and
+//! other tables through table options.
 
 use super::{Asked, Need};
 use crate::{
@@ -27,14 +27,14 @@ const BEFORE_OTHER_NAMES: &[&str] = &[
 ];
 
 impl Asked<'_> {
-    /// The functions that a text calls; `database` is that of unqualified names.
+    /// Adds the requirements of function calls; `database` applies to unqualified names.
     pub(super) fn of_calls(&mut self, pieces: &Pieces<'_>, database: Option<&str>) {
         self.of_file_functions(pieces);
         for name in calls(pieces) {
             let Some((database, function)) = places::named(pieces, &name, database) else {
                 continue;
             };
-            // A qualified name is a stored function, also one that the catalog does not know.
+            // A qualified name is a stored function, even if the catalog lacks it.
             let is_qualified = name.len() > 1 && !database.eq_ignore_ascii_case("_shardline");
             if is_qualified || self.catalog.function(&database, &function).is_some() {
                 self.add(Need::Function { name: TableName { database, table: function } });
@@ -42,7 +42,7 @@ impl Asked<'_> {
         }
     }
 
-    /// A built-in function can also be called by its quoted name.
+    /// Requires FILE for LOAD_FILE(), which can also be called by its quoted name.
     pub(super) fn of_file_functions(&mut self, pieces: &Pieces<'_>) {
         let mut functions = calls(pieces).filter_map(|name| pieces.identifier(name.end - 1));
         if functions.any(|function| function.eq_ignore_ascii_case("LOAD_FILE")) {
@@ -50,7 +50,7 @@ impl Asked<'_> {
         }
     }
 
-    /// The column defaults and options of a table in `database`.
+    /// Adds the requirements of the column defaults and options of a table in `database`.
     pub(super) fn of_table_definition(&mut self, tokens: &Tokens<'_>, database: &str) {
         let pieces = Pieces::from_tokens(tokens);
         self.of_file_functions(&pieces);

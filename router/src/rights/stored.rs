@@ -1,4 +1,4 @@
-//! Follows a statement into the views and stored functions that it uses, with MySQL's rules for
+//! Expands privilege requirements through views and stored functions, following MySQL's rules for
 //! definers and invokers.
 
 use super::{Asked, Need, own_needs};
@@ -20,8 +20,8 @@ use shardline_model::{
 /// The privileges that change rows.
 const WRITES: Privileges = Privileges::INSERT.union(Privileges::UPDATE).union(Privileges::DELETE);
 
-/// Appends what the views and functions among `needs` need in turn. Each need is followed once, so
-/// this ends also where definitions refer to each other.
+/// Appends the requirements of the views and functions in `needs`. Each is visited once, so this
+/// terminates even for circular definitions.
 pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog) -> Vec<Need> {
     let base = catalog.under.as_deref().unwrap_or(catalog);
     // LOCK TABLES needs its privilege on every table that it reaches.
@@ -61,7 +61,7 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
         };
         let account = definer.as_ref().and_then(Definer::runs_as).map(str::to_owned).or(account);
         let is_function = matches!(need, Need::Function { .. });
-        // The first need is that the definer exists.
+        // The first requirement is that the definer exists.
         for mut need in std::iter::once(Need::Everywhere(Privileges::NONE)).chain(inner) {
             if let (true, Need::Table { privileges, .. }) = (locks, &mut need) {
                 *privileges = privileges.union(Privileges::LOCK_TABLES);
@@ -82,7 +82,7 @@ pub(super) fn with_nested(mut needs: Vec<Need>, mode: SqlMode, catalog: &Catalog
 }
 
 impl Asked<'_> {
-    /// What a view needs in turn when a statement uses it with `privileges`; nothing for a table.
+    /// Returns the nested requirements of using a view with `privileges`; empty for a table.
     fn behind_view(&self, name: &TableName, privileges: Privileges) -> Vec<Need> {
         let used = vec![Need::Table { name: name.clone(), privileges }];
         with_nested(used, self.view.sql_mode, self.catalog).split_off(1)
@@ -119,7 +119,7 @@ impl Asked<'_> {
     }
 }
 
-/// What a view's query needs, and `writes` on the tables that a change through it can reach.
+/// Returns the requirements of a view's query, plus `writes` on the tables it can update.
 fn of_view(view: &Table, writes: Privileges, mode: SqlMode, catalog: &Catalog) -> Vec<Need> {
     let select = expand::select(view.view.as_deref().unwrap_or_default());
     let sql_mode = SqlMode { server_version: mode.server_version, ..SqlMode::default() };

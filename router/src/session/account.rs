@@ -1,5 +1,5 @@
-//! Statements about accounts: CREATE, ALTER, DROP and RENAME USER, SET PASSWORD, GRANT and REVOKE. Accounts are
-//! the cluster's; servers never see these statements.
+//! Parses CREATE, ALTER, DROP and RENAME USER, SET PASSWORD, GRANT and REVOKE. Accounts belong to
+//! the cluster, so these statements never reach the servers.
 
 mod roles;
 
@@ -14,18 +14,17 @@ use shardline_model::{
     roles::Requirement,
 };
 
-/// Most accounts in one statement.
+/// Maximum number of accounts in one statement.
 const ACCOUNTS_MAX: usize = 1_000;
 /// ER_ILLEGAL_GRANT_FOR_TABLE.
 const NOT_ON_TABLES: u16 = 1144;
 /// ER_WRONG_USAGE.
 const NOT_ON_DATABASES: u16 = 1221;
-/// Ways to log in that passwords are kept for.
+/// Authentication plugins for which password hashes are stored.
 const PLUGINS: &[&str] = &["mysql_native_password", "caching_sha2_password"];
-/// Behind accounts: what says that nothing special is asked of them.
+/// Account options that only restate the defaults and are ignored.
 const USUAL: &[&str] = &["PASSWORD EXPIRE DEFAULT", "PASSWORD EXPIRE NEVER", "DEFAULT ROLE NONE"];
 
-/// How these statements begin.
 const BEGINNINGS: &[&str] = &[
     "GRANT",
     "REVOKE",
@@ -37,12 +36,12 @@ const BEGINNINGS: &[&str] = &[
     "SET PASSWORD",
 ];
 
-/// Whether a statement is about accounts.
+/// Whether this is an account management statement.
 pub(super) fn is(cursor: &Cursor<'_, '_>) -> bool {
     BEGINNINGS.iter().any(|words| cursor.are(words)) || roles::is(cursor)
 }
 
-/// Reads one; `database` is what names without one are in.
+/// Parses an account statement; `database` applies to unqualified names.
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
@@ -81,11 +80,11 @@ pub(super) fn recognise(
     Ok(statement)
 }
 
-/// The rights that lines of the form `SELECT, INSERT ON bank.*` give, with `WITH GRANT OPTION` behind if it holds. A
-/// line that is a role's name gives the role.
+/// Parses grant lines of the form `SELECT, INSERT ON bank.* [WITH GRANT OPTION]`. A line with only
+/// a role name grants that role.
 ///
 /// # Errors
-/// A line is none.
+/// A line is invalid.
 pub(crate) fn rights(lines: &[impl AsRef<str>]) -> Result<Rights, Refusal> {
     let mut rights = Rights::default();
     for line in lines {
@@ -122,7 +121,7 @@ fn list<T>(
     Ok(all)
 }
 
-/// `name[@'%']`, or the session's own account.
+/// Parses `name[@'%']`; None means the current user.
 fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
     if cursor.accept_any(&["CURRENT_USER", "USER", "SESSION_USER"]) {
         if cursor.accept_kind(TokenKind::LeftParen) && !cursor.accept_kind(TokenKind::RightParen) {
@@ -130,11 +129,11 @@ fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
         }
         return Ok(None);
     }
-    let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("an account's name"))?;
+    let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("an account name"))?;
     if name.is_empty() {
         return Err(Refusal::not_supported(
-            "an account without a name lets everybody in",
-            "give it a name",
+            "anonymous accounts are not supported",
+            "specify a user name",
         ));
     }
     if cursor.kind() == Some(TokenKind::UserVariable) {
@@ -142,8 +141,8 @@ fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
         let host = host.trim_start_matches('@').trim_matches(['\'', '"', '`']);
         if host != "%" {
             return Err(Refusal::not_supported(
-                format!("accounts are not told apart by host, and '{name}'@'{host}' asks for one"),
-                format!("write '{name}'@'%'; a firewall says who reaches the proxies"),
+                format!("host-specific accounts such as '{name}'@'{host}' are not supported"),
+                format!("use '{name}'@'%' and restrict access to the proxies with a firewall"),
             ));
         }
         cursor.index += 1;
@@ -154,8 +153,8 @@ fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
 fn named(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     account(cursor)?.ok_or_else(|| {
         Refusal::not_supported(
-            "the session's own account cannot be meant here",
-            "write its name: SELECT CURRENT_USER() tells it",
+            "the current user cannot be specified by a function here",
+            "use the account name, which SELECT CURRENT_USER() returns",
         )
     })
 }
@@ -168,23 +167,23 @@ fn renamed(cursor: &mut Cursor<'_, '_>) -> Result<(String, String), Refusal> {
     Ok((old, named(cursor)?))
 }
 
-/// An account and what stands behind it about its password.
+/// Parses an account and its optional IDENTIFIED clause.
 fn login(cursor: &mut Cursor<'_, '_>) -> Result<Login, Refusal> {
     let (user, method) = (account(cursor)?, LoginMethod::Usual);
     if !cursor.accept("IDENTIFIED") {
         return Ok(Login { user, password: None, method });
     }
     if cursor.accept_any(&["WITH", "VIA"]) {
-        let plugin = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a plugin"))?;
+        let plugin = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a plugin name"))?;
         if plugin.eq_ignore_ascii_case("ed25519") {
             let password = Some(called_password(cursor)?);
             return Ok(Login { user, password, method: LoginMethod::Ed25519 });
         }
         if !PLUGINS.iter().any(|one| one.eq_ignore_ascii_case(&plugin)) {
             return Err(Refusal::not_supported(
-                format!("accounts do not log in by {plugin}"),
-                "write IDENTIFIED BY 'password': clients choose between mysql_native_password and \
-                 caching_sha2_password; or IDENTIFIED VIA ed25519 USING PASSWORD('password')",
+                format!("authentication plugin {plugin} is not supported"),
+                "use IDENTIFIED BY 'password' (for mysql_native_password and \
+                 caching_sha2_password) or IDENTIFIED VIA ed25519 USING PASSWORD('password')",
             ));
         }
     }
@@ -197,7 +196,7 @@ fn login(cursor: &mut Cursor<'_, '_>) -> Result<Login, Refusal> {
     Ok(Login { user, password: Some(password(cursor)?), method })
 }
 
-/// `USING PASSWORD('text')`, or `BY 'text'` as MySQL has it.
+/// Parses `USING PASSWORD('text')`, or MySQL's `BY 'text'`.
 fn called_password(cursor: &mut Cursor<'_, '_>) -> Result<Password, Refusal> {
     if cursor.accept("BY") {
         return password(cursor);
@@ -218,19 +217,19 @@ fn called_password(cursor: &mut Cursor<'_, '_>) -> Result<Password, Refusal> {
 
 fn hash_alone() -> Refusal {
     Refusal::not_supported(
-        "of a password's hash alone no other hash can be made, and clients differ in which they use",
-        "write IDENTIFIED BY 'password'",
+        "password hashes are not accepted: each authentication plugin needs a different hash",
+        "use IDENTIFIED BY 'password'",
     )
 }
 
 fn password(cursor: &mut Cursor<'_, '_>) -> Result<Password, Refusal> {
     let text = cursor.string();
-    // What stands there may be part of one, so it is not shown.
+    // Do not quote the token in the error: it may be part of a password.
     let missing = || Refusal::syntax("expected a password in quotes", "write it as 'text'");
     text.map(Password).ok_or_else(missing)
 }
 
-/// Behind SET PASSWORD: `[FOR account] = 'text' | PASSWORD('text')`.
+/// Parses the rest of SET PASSWORD: `[FOR account] = 'text' | PASSWORD('text')`.
 fn set_password(cursor: &mut Cursor<'_, '_>) -> Result<Login, Refusal> {
     let user = match cursor.accept("FOR") {
         true => account(cursor)?,
@@ -247,7 +246,7 @@ fn set_password(cursor: &mut Cursor<'_, '_>) -> Result<Login, Refusal> {
     if called && !cursor.accept_kind(TokenKind::RightParen) {
         return Err(cursor.unexpected(")"));
     }
-    // On MariaDB a bare text is a hash; nobody means its 41 letters to be typed in.
+    // MariaDB treats a bare string as a hash, and its 41 characters are not meant as a password.
     let is_hash = |text: &str| text.len() == 41 && text.starts_with('*');
     if !called && is_hash(&password.0) {
         return Err(hash_alone());
@@ -255,7 +254,7 @@ fn set_password(cursor: &mut Cursor<'_, '_>) -> Result<Login, Refusal> {
     Ok(Login { user, password: Some(password), method: LoginMethod::Usual })
 }
 
-/// Options behind the accounts, to the end.
+/// Parses the account options up to the end of the statement.
 fn options(cursor: &mut Cursor<'_, '_>) -> Result<AccountOptions, Refusal> {
     let mut options = AccountOptions::default();
     while !cursor.at_end() {
@@ -267,18 +266,15 @@ fn options(cursor: &mut Cursor<'_, '_>) -> Result<AccountOptions, Refusal> {
             options.locked = Some(false);
         } else if !cursor.accept_any(USUAL) {
             return Err(Refusal::not_supported(
-                format!(
-                    "accounts have names, passwords and rights, and nothing like {}",
-                    cursor.shown()
-                ),
-                "leave it out",
+                format!("unsupported account option starting at {}", cursor.shown()),
+                "remove it; only REQUIRE, ACCOUNT LOCK and ACCOUNT UNLOCK are supported",
             ));
         }
     }
     Ok(options)
 }
 
-/// Behind REQUIRE.
+/// Parses what follows REQUIRE.
 pub(crate) fn requirement(cursor: &mut Cursor<'_, '_>) -> Result<Requirement, Refusal> {
     if cursor.accept("NONE") {
         return Ok(Requirement::Nothing);
@@ -305,7 +301,7 @@ pub(crate) fn requirement(cursor: &mut Cursor<'_, '_>) -> Result<Requirement, Re
     }
 }
 
-/// Behind GRANT.
+/// Parses what follows GRANT.
 fn granted(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
@@ -322,7 +318,7 @@ fn granted(
     Ok(AccountStatement::Grant { grant, to })
 }
 
-/// Behind REVOKE.
+/// Parses what follows REVOKE.
 fn revoked(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
@@ -351,7 +347,7 @@ fn revoked(
     Ok(AccountStatement::Revoke { grant, from: list(cursor, named)? })
 }
 
-/// `privilege, .. ON [TABLE] what`.
+/// Parses `privilege, .. ON [TABLE] level`.
 fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, Refusal> {
     let all = cursor.accept("ALL");
     let mut privileges = Privileges::NONE;
@@ -370,8 +366,8 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
     }
     if cursor.accept_any(&["FUNCTION", "PROCEDURE", "PACKAGE"]) {
         return Err(Refusal::not_supported(
-            "there are no stored programs over shards to have rights on",
-            "grant rights on databases and tables",
+            "privileges on individual stored routines are not supported",
+            "grant privileges on databases and tables instead",
         ));
     }
     cursor.accept("TABLE");
@@ -388,11 +384,11 @@ fn grant(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Grant, R
         Scope::Table { .. } => (NOT_ON_TABLES, "grant it on the database, or ON *.*"),
         Scope::Database(_) | Scope::Everywhere => (NOT_ON_DATABASES, "grant it ON *.*"),
     };
-    let reason = format!("{} is not granted on {scope}", wrong.names().join(", "));
+    let reason = format!("{} cannot be granted on {scope}", wrong.names().join(", "));
     Err(Refusal::new(code, reason, hint))
 }
 
-/// One privilege's name, of one or several words.
+/// Parses one privilege name, which may have several words.
 fn privilege(cursor: &mut Cursor<'_, '_>) -> Result<Privileges, Refusal> {
     let first = cursor.index;
     let mut words = Vec::new();
@@ -402,8 +398,8 @@ fn privilege(cursor: &mut Cursor<'_, '_>) -> Result<Privileges, Refusal> {
     }
     if cursor.kind() == Some(TokenKind::LeftParen) {
         return Err(Refusal::not_supported(
-            "rights are not kept for single columns",
-            "make a view of these columns and grant rights on it",
+            "column privileges are not supported",
+            "create a view of these columns and grant privileges on the view",
         ));
     }
     let name = match words.join(" ") {
@@ -417,8 +413,8 @@ fn privilege(cursor: &mut Cursor<'_, '_>) -> Result<Privileges, Refusal> {
     Privileges::named(&name).ok_or_else(|| {
         cursor.index = first;
         Refusal::syntax(
-            format!("there is no privilege {} here", cursor.shown()),
-            format!("these are there: {}", Privileges::ALL.names().join(", ")),
+            format!("unknown or unsupported privilege {}", cursor.shown()),
+            format!("supported privileges: {}", Privileges::ALL.names().join(", ")),
         )
     })
 }
@@ -433,13 +429,13 @@ fn scope(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Scope, R
         let all = cursor.accept_kind(TokenKind::Star);
         return if all { Ok(Scope::Everywhere) } else { Err(cursor.unexpected("*")) };
     }
-    let first = cursor.identifier().ok_or_else(|| cursor.unexpected("a database or a table"))?;
+    let first = cursor.identifier().ok_or_else(|| cursor.unexpected("a database or table name"))?;
     if !cursor.accept_kind(TokenKind::Dot) {
         return Ok(Scope::Table { database: current()?, table: first });
     }
     if cursor.accept_kind(TokenKind::Star) {
         return Ok(Scope::Database(first));
     }
-    let table = cursor.identifier().ok_or_else(|| cursor.unexpected("a table or *"))?;
+    let table = cursor.identifier().ok_or_else(|| cursor.unexpected("a table name or *"))?;
     Ok(Scope::Table { database: first, table })
 }

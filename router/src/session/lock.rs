@@ -7,7 +7,7 @@ use crate::{
     plan::{LockedTable, Refusal, SessionStatement},
 };
 
-/// One of them; None when FLUSH is of another kind.
+/// Parses the statement; None for any other kind of FLUSH.
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,

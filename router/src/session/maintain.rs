@@ -6,7 +6,7 @@ use crate::{
     plan::{Refusal, SessionStatement},
 };
 
-/// Whether it is one: ANALYZE may stand before a statement too.
+/// Whether this is a table maintenance statement; ANALYZE can also prefix a statement.
 pub(super) fn is(cursor: &Cursor<'_, '_>) -> bool {
     let mut at = *cursor;
     at.index += 1;
@@ -15,7 +15,7 @@ pub(super) fn is(cursor: &Cursor<'_, '_>) -> bool {
     verbs.iter().any(|verb| cursor.is(verb)) && at.accept_any(&["TABLES", "TABLE", "VIEW"])
 }
 
-/// Reads its tables; options stand behind them.
+/// Parses the table list and ignores the options after it.
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,

@@ -1,4 +1,4 @@
-//! Statements about the cluster itself: procedures and tables of the database `shardline`.
+//! Recognizes cluster administration through the procedures and tables of the `shardline` database.
 
 use super::{end, transactions::PROCEDURES};
 use crate::{
@@ -7,9 +7,9 @@ use crate::{
     plan::{OperationRole, OperationTable, Refusal, SessionStatement},
 };
 
-/// The tables that there are.
+/// The tables of the `shardline` database.
 const TABLES: [&str; 7] = ["jobs", "moves", "shards", "sessions", "top_sql", "slow_sql", "alarms"];
-/// Words that may stand behind a table and are no name for it.
+/// Keywords that may follow a table name and are not aliases.
 const NO_NAMES: [&str; 29] = [
     "WHERE",
     "GROUP",
@@ -41,10 +41,10 @@ const NO_NAMES: [&str; 29] = [
     "IGNORE",
     "PARTITION",
 ];
-/// The most arguments of a procedure.
+/// Maximum number of arguments in a call.
 const ARGUMENTS_MAX: usize = 64;
 
-/// Where a query names tables of the database.
+/// Finds a query's references to tables of the `shardline` database.
 pub(super) fn tables(tokens: &Tokens<'_>) -> Vec<OperationTable> {
     let mut found = Vec::new();
     for index in 0..tokens.len().saturating_sub(2) {
@@ -66,7 +66,7 @@ pub(super) fn tables(tokens: &Tokens<'_>) -> Vec<OperationTable> {
     found
 }
 
-/// What stands there, by the token behind the name.
+/// Classifies a table name by the token after it.
 fn role(tokens: &Tokens<'_>, behind: usize) -> OperationRole {
     match tokens.kind(behind) {
         Some(TokenKind::Dot) => OperationRole::Qualifier,
@@ -79,7 +79,7 @@ fn role(tokens: &Tokens<'_>, behind: usize) -> OperationRole {
     }
 }
 
-/// Behind `CALL shardline.procedure`: the arguments in parentheses, or none.
+/// Parses the optional argument list after `CALL shardline.procedure`.
 pub(super) fn call(
     cursor: &mut Cursor<'_, '_>,
     procedure: String,

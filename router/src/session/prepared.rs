@@ -7,7 +7,6 @@ use crate::{
     plan::{Argument, PreparedText, Refusal, SessionStatement},
 };
 
-/// One of the three.
 pub(super) fn recognise(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     super::refused::statement(cursor)?;
     let statement = if cursor.accept("EXECUTE IMMEDIATE") {
@@ -33,7 +32,7 @@ pub(super) fn recognise(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement,
 }
 
 fn name(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
-    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a statement's name"))?;
+    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a statement name"))?;
     Ok(name.to_lowercase())
 }
 

@@ -1,29 +1,29 @@
-//! What this version refuses by its first words, each with the reason and a way out.
+//! Unsupported statements, identified by their leading keywords, each with a reason and a hint.
 
 use crate::{cursor::Cursor, plan::Refusal};
 
-const ROUTINES: &str = "it would see the rows of one shard";
+const ROUTINES: &str = "it would see only one shard's rows";
 const ROUTINES_HINT: &str =
-    "make a procedure and CALL it, or run the statements from the application";
+    "create a procedure and CALL it, or run the statements from the application";
 const MAINTENANCE_HINT: &str = "run it on each server; SHOW SHARDS lists them";
-const ADMIN: &str = "this statement administers one server, and the cluster has several";
+const ADMIN: &str = "it administers a single server, and the cluster has several";
 const XA: &str = "the cluster coordinates its own transactions";
 
-/// First words, reason, hint. Longer ones stand before shorter ones.
+/// Leading keywords, reason and hint. Longer prefixes come before shorter ones.
 const STATEMENTS: &[(&str, &str, &str)] = &[
     (
         "CREATE OR REPLACE DATABASE",
-        "OR REPLACE drops a database and creates another, which the catalog cannot do as one change",
+        "the catalog cannot drop and recreate a database atomically",
         "use DROP DATABASE IF EXISTS and CREATE DATABASE",
     ),
     (
         "CREATE OR REPLACE SCHEMA",
-        "OR REPLACE drops a database and creates another, which the catalog cannot do as one change",
+        "the catalog cannot drop and recreate a database atomically",
         "use DROP DATABASE IF EXISTS and CREATE DATABASE",
     ),
     (
         "ALTER SEQUENCE",
-        "every shard has a sequence's definition, and one of them its numbers",
+        "a sequence is defined on every shard, but only one shard holds its state",
         "use SETVAL(), or DROP SEQUENCE and CREATE SEQUENCE",
     ),
     ("CREATE SERVER", ADMIN, MAINTENANCE_HINT),
@@ -31,7 +31,7 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ("DROP EVENT", ROUTINES, ROUTINES_HINT),
     ("DROP PACKAGE", ROUTINES, ROUTINES_HINT),
     ("ALTER EVENT", ROUTINES, ROUTINES_HINT),
-    ("GET DIAGNOSTICS", "the diagnostics area is not kept over shards", "use SHOW WARNINGS"),
+    ("GET DIAGNOSTICS", "there is no cross-shard diagnostics area", "use SHOW WARNINGS"),
     ("HANDLER", "HANDLER reads one server's table directly", "use SELECT"),
     ("XA", XA, "use BEGIN, COMMIT and ROLLBACK"),
     ("FLUSH", ADMIN, MAINTENANCE_HINT),
@@ -50,11 +50,11 @@ const STATEMENTS: &[(&str, &str, &str)] = &[
     ("BACKUP", ADMIN, MAINTENANCE_HINT),
 ];
 
-/// Words that make a CREATE or ALTER one of a stored program, wherever they stand before the
-/// name (`CREATE DEFINER=x PROCEDURE`).
+/// Keywords that mark a CREATE or ALTER of a stored program. They may appear anywhere before the
+/// name, as in `CREATE DEFINER=x PROCEDURE`.
 const OBJECTS: &[(&str, &str, &str)] = &[
-    ("PROCEDURE", "it is dropped and made again", "DROP it and CREATE it"),
-    ("FUNCTION", "it is dropped and made again", "DROP it and CREATE it"),
+    ("PROCEDURE", "a procedure must be recreated", "use DROP and CREATE"),
+    ("FUNCTION", "a function must be recreated", "use DROP and CREATE"),
     ("EVENT", ROUTINES, ROUTINES_HINT),
     ("PACKAGE", ROUTINES, ROUTINES_HINT),
 ];
@@ -63,7 +63,7 @@ fn refuse(words: &str, reason: &str, hint: &str) -> Refusal {
     Refusal::not_supported(format!("{words} is not supported: {reason}"), hint)
 }
 
-/// Refuses a statement by its first words.
+/// Refuses a statement whose leading keywords are unsupported.
 pub(super) fn statement(cursor: &Cursor<'_, '_>) -> Result<(), Refusal> {
     for (words, reason, hint) in STATEMENTS {
         if cursor.are(words) {

@@ -1,6 +1,5 @@
-//! CREATE and DROP of functions and procedures. Each shard has all functions, and the catalog what they
-//! read ([`crate::called`]). Of procedures the servers keep the
-//! text, and sessions run it ([`crate::procedure`]).
+//! Parses CREATE and DROP of functions and procedures. Every shard has every function, and the
+//! catalog records what each one reads. Servers only store procedures; sessions run them.
 
 use super::trigger;
 use crate::{
@@ -17,19 +16,19 @@ use crate::{
 use shardline_model::function::Uses;
 use std::ops::Range;
 
-/// What may stand between CREATE and the word for it.
+/// Maximum number of tokens between CREATE and the object type.
 const HEAD_TOKENS_MAX: usize = 12;
-/// What is made of statements, by the word for it.
+/// The types of stored program.
 const PROGRAMS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
-/// Words that statements with others inside begin with.
+/// Keywords that start a compound statement.
 const COMPOUND: [&str; 5] = ["IF", "CASE", "LOOP", "REPEAT", "WHILE"];
-/// What makes a body change or lock tables, or look at what only one server has.
+/// Keywords that make a body change or lock tables, or use something local to one server.
 const OUTSIDE: &[&str] = &[
     "LOCK", "INSERT", "REPLACE", "UPDATE", "DELETE", "CALL", "LOAD", "OUTFILE", "DUMPFILE",
     "PREPARE", "EXECUTE", "TABLE", "CREATE", "ALTER", "DROP", "TRUNCATE", "SONAME",
 ];
 
-/// Where the word FUNCTION or PROCEDURE stands, if it is such a statement.
+/// Finds the keyword FUNCTION or PROCEDURE in a CREATE or DROP of a routine.
 fn place(tokens: &Tokens<'_>) -> Option<(usize, Routine)> {
     let starts = tokens.is_keyword(0, "CREATE") || tokens.is_keyword(0, "DROP");
     let others = ["TABLE", "VIEW", "TRIGGER", "EVENT", "INDEX", "DATABASE", "PACKAGE"];
@@ -43,15 +42,15 @@ fn place(tokens: &Tokens<'_>) -> Option<(usize, Routine)> {
     .and_then(|(index, found)| Some((index, found?)))
 }
 
-/// Whether it is such a statement.
+/// Whether the statement creates or drops a routine.
 pub(super) fn is(tokens: &Tokens<'_>) -> bool {
     place(tokens).is_some()
 }
 
-/// The statements of a text, without the semicolons between them. One with a block inside ends with its block.
+/// Splits a text at semicolons into statements, keeping compound statements whole.
 ///
 /// # Errors
-/// The text cannot be read.
+/// The text cannot be tokenized.
 pub fn pieces(sql: &[u8], mode: SqlMode) -> Result<Vec<Range<usize>>, LexError> {
     let tokens = Lexer::tokenize(sql, mode)?;
     let mut pieces = Vec::new();
@@ -59,7 +58,7 @@ pub fn pieces(sql: &[u8], mode: SqlMode) -> Result<Vec<Range<usize>>, LexError> 
     while at < tokens.len() {
         let end = end_of_statement(&tokens, at);
         let place = tokens.get(end).map_or(sql.len()..sql.len(), |token| token.span.range());
-        // A semicolon alone is no statement.
+        // Skip empty statements.
         if end > at {
             pieces.push(start..place.start);
         }
@@ -68,7 +67,7 @@ pub fn pieces(sql: &[u8], mode: SqlMode) -> Result<Vec<Range<usize>>, LexError> 
     Ok(pieces)
 }
 
-/// Where the semicolon stands that ends the statement which begins with a token, or the end of all.
+/// Returns the semicolon that ends the statement starting at `first`, or the token count.
 fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
     let is = |at: usize, word: &str| tokens.is_keyword(at, word);
     let kind = |at: usize| tokens.kind(at);
@@ -79,7 +78,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
         at == first
             || kind(at - 1) == Some(TokenKind::Semicolon)
             || kind(at - 1) == Some(TokenKind::Colon)
-            // Behind a procedure's parameters, or what a trigger follows.
+            // After a procedure's parameters, or a trigger's FOLLOWS or PRECEDES clause.
             || kind(at - 1) == Some(TokenKind::RightParen)
             || (at > 1 && (is(at - 2, "FOLLOWS") || is(at - 2, "PRECEDES")))
             || ["ROW", "BEGIN", "THEN", "ELSE", "DO", "LOOP", "REPEAT"].iter().any(|word| is(at - 1, word))
@@ -94,7 +93,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
         if compound {
             if is(at, "END") {
                 depth = depth.saturating_sub(1);
-                // END IF, END CASE and their like.
+                // END IF, END CASE and so on.
                 at += usize::from(is_compound(at + 1));
             } else if is(at, "BEGIN")
                 || is(at, "CASE")
@@ -108,7 +107,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
     tokens.len()
 }
 
-/// Whether a CREATE makes something of statements: the first word for what it makes tells.
+/// Whether a CREATE defines a stored program, judged by its first object type keyword.
 fn makes_program(tokens: &Tokens<'_>, first: usize) -> bool {
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let of_others = ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "SEQUENCE"];
@@ -117,7 +116,7 @@ fn makes_program(tokens: &Tokens<'_>, first: usize) -> bool {
     made.is_some_and(|at| is(at, &PROGRAMS))
 }
 
-/// Whether it is the function IF() or REPEAT(): their arguments have commas between them.
+/// Whether this is the function IF() or REPEAT(), recognized by a comma between arguments.
 fn is_call(tokens: &Tokens<'_>, at: usize) -> bool {
     if tokens.kind(at + 1) != Some(TokenKind::LeftParen) {
         return false;
@@ -135,7 +134,7 @@ fn is_call(tokens: &Tokens<'_>, at: usize) -> bool {
     false
 }
 
-/// Whether a text is one statement although it has semicolons inside: that of a program with others in it.
+/// Whether a text is one statement despite its semicolons, because it has a compound body.
 pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
     let holds = |index: usize| {
         tokens.is_keyword(index, "BEGIN")
@@ -144,19 +143,18 @@ pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
     is_compound(tokens) || ((is(tokens) || trigger::is(tokens)) && (0..tokens.len()).any(holds))
 }
 
-/// Whether it has statements inside, and no procedure around it.
+/// Whether the text is a compound statement outside a stored program.
 fn is_compound(tokens: &Tokens<'_>) -> bool {
     let block = ["BEGIN", "NOT", "ATOMIC"];
     COMPOUND.iter().any(|word| tokens.is_keyword(0, word))
         || (0..).zip(block).all(|(index, word)| tokens.is_keyword(index, word))
 }
 
-/// Whether it is what procedures are made of, without one around it.
+/// Whether the text is a compound statement, SIGNAL or RESIGNAL outside a stored program.
 pub(super) fn is_program(tokens: &Tokens<'_>) -> bool {
     is_compound(tokens) || ["SIGNAL", "RESIGNAL"].iter().any(|word| tokens.is_keyword(0, word))
 }
 
-/// Reads one.
 pub(super) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -172,19 +170,19 @@ pub(super) fn recognise(
     let head = |word: &str| (1..at).any(|index| tokens.is_keyword(index, word));
     if head("AGGREGATE") {
         return Err(Refusal::not_supported(
-            "a stored aggregate would see the rows of one shard",
-            "aggregate at the client",
+            "stored aggregate functions are not supported: they would see only one shard's rows",
+            "aggregate in the application",
         ));
     }
     let if_not_exists = cursor.accept("IF NOT EXISTS");
     let name = cursor.table(database)?;
-    // Without what stands before it: the account that defines it is each server's own.
+    // Omit what precedes the keyword: each server uses its own definer account.
     let (first, last) = (tokens.get(at), tokens.last());
     let text = first.zip(last).map(|(first, last)| first.span.range().start..last.span.range().end);
     let text = text.unwrap_or_default();
     let uses = match routine {
         Routine::Function => Some(Box::new(uses_of(tokens, cursor.index, &name.database)?)),
-        // What sessions cannot run is said when it is made.
+        // Report unsupported features when the procedure is created.
         Routine::Procedure => {
             procedure::read(tokens.sql.get(text.clone()).unwrap_or_default(), tokens.mode)?;
             None
@@ -200,32 +198,32 @@ pub(super) fn recognise(
     })
 }
 
-/// What a function uses whose parameters begin with this token.
+/// Validates a function whose parameters start at token `from` and returns its dependencies.
 fn uses_of(tokens: &Tokens<'_>, from: usize, database: &str) -> Result<Uses, Refusal> {
     changes_nothing(tokens, from, "function")?;
     let uses = called::uses(&Pieces::from_tokens(tokens), database);
     match uses.tables.iter().find(|(database, _)| is_system_schema(database)) {
         Some((database, _)) => Err(Refusal::not_supported(
-            format!("the function reads {database}, and would see that of one server"),
-            "let a procedure do it",
+            format!("a stored function cannot read {database}, which differs on each server"),
+            "use a stored procedure instead",
         )),
         None => Ok(uses),
     }
 }
 
-/// Refuses the body of a trigger that looks at more than its row.
+/// Refuses a trigger body that accesses anything but its own row.
 pub(super) fn looks_at_nothing(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     changes_nothing(tokens, 0, "trigger")?;
     match places::tables(&Pieces::from_tokens(tokens)).is_empty() {
         true => Ok(()),
         false => Err(Refusal::not_supported(
-            "the trigger's body has SELECT, and would see the tables of one shard",
-            "let a procedure do it, or the application",
+            "a trigger body cannot read tables: it would see only one shard's rows",
+            "move the logic to a stored procedure or the application",
         )),
     }
 }
 
-/// Refuses what changes or locks rows, or looks at a session: servers know the proxy's alone.
+/// Refuses a body that changes or locks rows, or reads session state (servers see the proxy's).
 fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), Refusal> {
     let outside = (from..tokens.len()).find(|&index| {
         let is = |words: &[&str]| words.iter().any(|word| tokens.is_keyword(index, word));
@@ -238,7 +236,7 @@ fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), R
                 ["SHARE", "SYSTEM_TIME"].iter().any(|word| tokens.is_keyword(index + 1, word))
                     || tokens.is_keyword(index.wrapping_sub(1), "VALUE")
             }
-            // That of errors is none.
+            // Allow DECLARE .. HANDLER FOR.
             _ if is(&["HANDLER"]) => !tokens.is_keyword(index + 1, "FOR"),
             _ => is(OUTSIDE),
         }
@@ -246,8 +244,8 @@ fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), R
     if let Some(index) = outside {
         let word = String::from_utf8_lossy(tokens.text(index)).to_uppercase();
         return Err(Refusal::not_supported(
-            format!("the {what}'s body has {word}, and would see the tables of one shard"),
-            "let a procedure do it, or the application",
+            format!("a {what} body cannot use {word}: it would see only one shard's tables"),
+            "move the logic to a stored procedure or the application",
         ));
     }
     let of_session = (from..tokens.len()).find(|&index| {
@@ -260,8 +258,8 @@ fn changes_nothing(tokens: &Tokens<'_>, from: usize, what: &str) -> Result<(), R
     if let Some(index) = of_session {
         let word = String::from_utf8_lossy(tokens.text(index)).to_uppercase();
         return Err(Refusal::not_supported(
-            format!("the {what}'s body has {word}, and servers know the proxy's session alone"),
-            "give it the value as an argument, or in a column",
+            format!("a {what} body cannot use {word}: shards see only the proxy's session"),
+            "pass the value as an argument or in a column",
         ));
     }
     Ok(())

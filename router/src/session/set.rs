@@ -1,4 +1,4 @@
-//! SET and its many forms.
+//! Parses all forms of SET.
 
 use crate::{
     cursor::Cursor,
@@ -8,7 +8,7 @@ use crate::{
     session::{Prefix, Recognised},
 };
 
-/// Most assignments in one statement.
+/// Maximum number of assignments in one statement.
 const ASSIGNMENTS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -60,11 +60,11 @@ fn set_statement(cursor: &mut Cursor<'_, '_>) -> Result<Recognised, Refusal> {
     Ok(Recognised::Prefixed { prefix: Prefix::Set, statement: cursor.index })
 }
 
-/// The session's own way to run `SET STATEMENT .. FOR`, whose statement begins with this token: it sets the variables,
-/// runs the statement, and puts them back.
+/// Plans `SET STATEMENT .. FOR` for the session, which sets the variables, runs the statement at
+/// token `statement`, and restores them.
 ///
 /// # Errors
-/// What is set cannot be set so.
+/// A variable cannot be set for a single statement.
 pub(crate) fn for_statement(tokens: &Tokens<'_>, statement: usize) -> Result<Plan, Refusal> {
     let place = |index: usize| tokens.get(index).map_or(0, |token| token.span.range().start);
     let mut text = b"SET ".to_vec();
@@ -81,7 +81,7 @@ pub(crate) fn for_statement(tokens: &Tokens<'_>, statement: usize) -> Result<Pla
     }
 }
 
-/// Variables that servers do not take in SET STATEMENT.
+/// Variables that servers reject in SET STATEMENT.
 const NOT_IN_STATEMENT: [&str; 13] = [
     "autocommit",
     "character_set_client",
@@ -103,7 +103,7 @@ fn may_stand_in_statement(assignment: &Assignment) -> Result<(), Refusal> {
         Assignment::Session { name, .. } if !NOT_IN_STATEMENT.contains(&name.as_str()) => Ok(()),
         _ => Err(Refusal::not_supported(
             "SET STATEMENT sets what a server does not set for one statement",
-            "set it with SET SESSION before the statement and put it back after it",
+            "use SET SESSION before the statement and restore the value afterwards",
         )),
     }
 }
@@ -135,11 +135,11 @@ fn assignment(cursor: &mut Cursor<'_, '_>) -> Result<Assignment, Refusal> {
         return transaction(cursor, scope);
     }
     if cursor.kind() == Some(TokenKind::SystemVariable) {
-        return Err(cursor.unexpected("a variable's name"));
+        return Err(cursor.unexpected("a variable name"));
     }
-    let mut name = cursor.identifier().ok_or_else(|| cursor.unexpected("a variable's name"))?;
+    let mut name = cursor.identifier().ok_or_else(|| cursor.unexpected("a variable name"))?;
     if cursor.accept_kind(TokenKind::Dot) {
-        let part = cursor.identifier().ok_or_else(|| cursor.unexpected("a variable's name"))?;
+        let part = cursor.identifier().ok_or_else(|| cursor.unexpected("a variable name"))?;
         name = format!("{name}.{part}");
     }
     scoped(cursor, scope, name)
@@ -150,7 +150,7 @@ fn is_assigned(cursor: &Cursor<'_, '_>, index: usize) -> bool {
 }
 
 fn scoped(cursor: &mut Cursor<'_, '_>, scope: Scope, name: String) -> Result<Assignment, Refusal> {
-    // Tools that restore dumps set it. The session says that it stays as it is, and binlogs are whole.
+    // Restore tools set sql_log_bin. The session ignores it with a note, so binlogs stay complete.
     if scope == Scope::Global || !name.eq_ignore_ascii_case("sql_log_bin") {
         reserved::variable(&name)?;
     }
@@ -165,17 +165,17 @@ fn scoped(cursor: &mut Cursor<'_, '_>, scope: Scope, name: String) -> Result<Ass
     })
 }
 
-/// The name in `@name`, `@'name'` and `` @`name` ``. Case does not matter to the server.
+/// Parses `@name`, `@'name'` or `` @`name` ``. The server ignores case in these names.
 pub(super) fn user_variable(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     let text = std::str::from_utf8(&cursor.tokens.text(cursor.index)[1..]).map_err(|_| {
         Refusal::not_supported(
             "the name of a user variable is not UTF-8",
-            "use letters of ASCII, or SET NAMES utf8mb4",
+            "use an ASCII name, or SET NAMES utf8mb4",
         )
     })?;
     let name = unquoted(text);
     if name.is_empty() {
-        return Err(cursor.unexpected("a variable's name"));
+        return Err(cursor.unexpected("a variable name"));
     }
     cursor.index += 1;
     Ok(name)
@@ -221,18 +221,18 @@ fn names(cursor: &mut Cursor<'_, '_>, character_set_only: bool) -> Result<Assign
     Ok(Assignment::Names { charset, collation, character_set_only })
 }
 
-/// Whether statements in a character set can be read.
+/// Checks that clients may send statements in a character set.
 ///
 /// # Errors
-/// They cannot.
+/// The character set is ASCII-unsafe and the proxy does not convert it.
 pub fn check_charset(name: &str) -> Result<(), Refusal> {
     if charset::may_write(name) {
         return Ok(());
     }
     Err(Refusal::not_supported(
         format!(
-            "statements in the character set {name} cannot be read byte by byte: its \
-             characters may hold quotes and backslashes"
+            "client character set {name} is not supported: its multibyte characters may contain \
+             quote and backslash bytes"
         ),
         "use utf8mb4; the servers convert to the columns' character sets",
     ))
@@ -283,14 +283,13 @@ fn value(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
     let text = expression_source(cursor, first);
     String::from_utf8(text).map_err(|_| {
         Refusal::not_supported(
-            "the value of a SET is not UTF-8",
+            "a value in SET is not valid UTF-8",
             "write the bytes as a hexadecimal literal, such as x'E9'",
         )
     })
 }
 
-/// The tokens' text from `first` to the position. Where one end of an executable comment
-/// lies within, the tokens are put together without it.
+/// Returns the source from token `first` to the cursor, dropping executable comment delimiters.
 fn expression_source(cursor: &Cursor<'_, '_>, first: usize) -> Vec<u8> {
     let is_end = |kind| matches!(kind, CommentKind::ExecutableStart | CommentKind::ExecutableEnd);
     let inside = |at: u32| (at as usize) > first && (at as usize) < cursor.index;

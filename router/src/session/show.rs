@@ -1,5 +1,4 @@
-//! SHOW: what the session answers, and what any one shard answers, since every shard has
-//! every table's definition.
+//! Parses SHOW. Either the session answers it, or any shard does, since all have the full schema.
 
 use crate::{
     cursor::Cursor,
@@ -10,7 +9,7 @@ use crate::{
     splice::{Edits, Splicer},
 };
 
-/// What one shard answers for the cluster, by the words behind SHOW.
+/// SHOW variants that any one shard can answer for the cluster.
 const ON_ANY_SHARD: &[&str] = &[
     "OPEN TABLES",
     "TABLE TYPES",
@@ -111,9 +110,9 @@ pub(super) fn recognise(
     }
     if BINLOGS.iter().any(|words| cursor.are(words)) {
         return Err(Refusal::not_supported(
-            "each shard has a binlog of its own, and a place in one of them is none in the cluster",
-            "dump without --master-data (--single-transaction is one point over all shards), and follow each \
-             shard's server: SHOW SHARDS lists them",
+            "the cluster has no single binlog position: each shard has its own binlog",
+            "dump without --master-data (--single-transaction is consistent across shards), and \
+             replicate from each server that SHOW SHARDS lists",
         ));
     }
     if cursor.accept("GRANTS") {
@@ -174,7 +173,7 @@ pub(super) fn recognise(
     }
     Err(Refusal::not_supported(
         format!("SHOW {} is not known", cursor.shown().trim_matches('\'')),
-        "see docs/sql-surface.md for the SHOW statements of this version",
+        "see docs/reference/sql.md for the supported SHOW statements",
     ))
 }
 
@@ -183,7 +182,7 @@ fn table_from(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Tab
     cursor.accept_any(&["FROM", "IN"]);
     let mut table = cursor.table(database.or(Some("")))?;
     if cursor.accept_any(&["FROM", "IN"]) {
-        table.database = cursor.identifier().ok_or_else(|| cursor.unexpected("a database"))?;
+        table.database = cursor.identifier().ok_or_else(|| cursor.unexpected("a database name"))?;
     }
     if table.database.is_empty() {
         return Err(Refusal::no_database());
@@ -191,9 +190,9 @@ fn table_from(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Tab
     Ok(table)
 }
 
-/// What would tell one shard's place in its binlog.
+/// SHOW variants that would report one shard's binlog position.
 const BINLOGS: [&str; 4] = ["MASTER STATUS", "MASTER LOGS", "BINARY LOGS", "BINLOG STATUS"];
-/// Columns of which a shard knows its own part: figures of tables, and which keys are unique.
+/// Columns for which a shard has only partial values: table statistics and key uniqueness.
 const OF_CLUSTER: [&str; 10] = [
     "Key",
     "Non_unique",
@@ -207,7 +206,7 @@ const OF_CLUSTER: [&str; 10] = [
     "Update_time",
 ];
 
-/// A SHOW whose WHERE has a token for which it has to be applied to the cluster's answer.
+/// Splits a SHOW at WHERE if `is_one` matches a token, so the cluster-wide result is filtered.
 fn filtered(
     tokens: &Tokens<'_>,
     is_one: fn(&Tokens<'_>, usize) -> bool,
@@ -221,7 +220,7 @@ fn filtered(
     Some(SessionStatement::ShowWhere { show, condition })
 }
 
-/// Whether one shard may be wrong about a token of a condition: a query, a call, or such a column.
+/// Whether one shard may evaluate this token wrongly: a subquery, call or [`OF_CLUSTER`] column.
 fn needs_cluster(tokens: &Tokens<'_>, at: usize) -> bool {
     let Some(name) = tokens.identifier(at) else { return false };
     let is = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(&name));
@@ -234,12 +233,12 @@ fn needs_cluster(tokens: &Tokens<'_>, at: usize) -> bool {
 fn table_status(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
     let mut database = None;
     if cursor.accept_any(&["FROM", "IN"]) {
-        database = Some(cursor.identifier().ok_or_else(|| cursor.unexpected("a database"))?);
+        database = Some(cursor.identifier().ok_or_else(|| cursor.unexpected("a database name"))?);
     }
     Ok(SessionStatement::ShowTableStatus { database })
 }
 
-/// How the names of variables begin that no server has.
+/// Name prefix of Shardline's own variables, which no server has.
 const OWN: &str = "shardline";
 
 /// `[FOR CURRENT_USER[()] | FOR user[@host]]` to the end.
@@ -249,16 +248,16 @@ fn grants(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
         if cursor.is("CURRENT_ROLE") {
             return Err(Refusal::not_supported(
                 "SHOW GRANTS takes a name here, and not CURRENT_ROLE",
-                "write the role's name: SELECT CURRENT_ROLE() tells it",
+                "use the role name, which SELECT CURRENT_ROLE() returns",
             ));
         }
         if cursor.accept("CURRENT_USER") {
             cursor.accept_kind(TokenKind::LeftParen);
             cursor.accept_kind(TokenKind::RightParen);
         } else {
-            let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a user"))?;
+            let name = cursor.name_or_string().ok_or_else(|| cursor.unexpected("a user name"))?;
             if cursor.kind() == Some(TokenKind::UserVariable) {
-                // The host, which accounts of the cluster do not look at.
+                // Skip the host, which cluster accounts ignore.
                 cursor.index += 1;
             }
             user = Some(name);
@@ -298,7 +297,7 @@ fn limit(cursor: &mut Cursor<'_, '_>) -> Result<(u64, Option<u64>), Refusal> {
     end(cursor).map(|()| result)
 }
 
-/// `[LIKE 'pattern' | WHERE column LIKE 'pattern' | WHERE column = 'name']` to the end; None for anything else.
+/// Parses a final `[LIKE 'p' | WHERE column LIKE 'p' | WHERE column = 'name']`; None otherwise.
 fn pattern(cursor: &mut Cursor<'_, '_>, columns: &[&str]) -> Option<Option<String>> {
     if cursor.at_end() {
         return Some(None);

@@ -1,5 +1,5 @@
-//! Statements about transactions over several shards: what is open, what became of one,
-//! and what to do with one whose undoing is stuck.
+//! Parses the statements that list distributed transactions, report their outcome, and resolve
+//! those whose compensation is stuck.
 
 use super::{end, operations};
 use crate::{
@@ -12,9 +12,9 @@ use crate::{
 pub(super) const PROCEDURES: &str = "shardline";
 const TXN_RESOLVE: &str = "txn_resolve";
 const USAGE: &str =
-    "CALL shardline.txn_resolve('xid', 'keep' | 'restore' | 'merge' [, 'shard']) is there";
+    "use CALL shardline.txn_resolve('xid', 'keep' | 'restore' | 'merge' [, 'shard'])";
 
-/// Behind SHOW: `TRANSACTIONS` or `TRANSACTION STATUS ['xid']`; None when it is neither.
+/// Parses `TRANSACTIONS` or `TRANSACTION STATUS ['xid']` after SHOW; None for anything else.
 pub(super) fn show(cursor: &mut Cursor<'_, '_>) -> Result<Option<SessionStatement>, Refusal> {
     if cursor.accept("TRANSACTIONS") {
         end(cursor)?;
@@ -25,7 +25,7 @@ pub(super) fn show(cursor: &mut Cursor<'_, '_>) -> Result<Option<SessionStatemen
     }
     let xid = match cursor.at_end() {
         true => None,
-        false => Some(cursor.string().ok_or_else(|| cursor.unexpected("a transaction's xid"))?),
+        false => Some(cursor.string().ok_or_else(|| cursor.unexpected("a quoted xid"))?),
     };
     end(cursor)?;
     Ok(Some(SessionStatement::ShowTransactionStatus { xid }))
@@ -41,7 +41,7 @@ pub(super) fn call(cursor: &mut Cursor<'_, '_>) -> Result<Option<SessionStatemen
         cursor.index = first;
         return Ok(None);
     }
-    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a procedure's name"))?;
+    let name = cursor.identifier().ok_or_else(|| cursor.unexpected("a procedure name"))?;
     if !name.eq_ignore_ascii_case(TXN_RESOLVE) {
         return operations::call(cursor, name).map(Some);
     }
@@ -53,7 +53,7 @@ pub(super) fn call(cursor: &mut Cursor<'_, '_>) -> Result<Option<SessionStatemen
     if !cursor.accept_kind(TokenKind::LeftParen) {
         return Err(wrong(cursor, "("));
     }
-    let xid = cursor.string().ok_or_else(|| wrong(cursor, "a transaction's xid"))?;
+    let xid = cursor.string().ok_or_else(|| wrong(cursor, "a quoted xid"))?;
     if !comma(cursor) {
         return Err(wrong(cursor, "a comma"));
     }
@@ -64,7 +64,7 @@ pub(super) fn call(cursor: &mut Cursor<'_, '_>) -> Result<Option<SessionStatemen
         return Err(wrong(cursor, "'keep', 'restore' or 'merge'"));
     };
     let shard = match comma(cursor) {
-        true => Some(cursor.name_or_string().ok_or_else(|| wrong(cursor, "a shard's name"))?),
+        true => Some(cursor.name_or_string().ok_or_else(|| wrong(cursor, "a shard name"))?),
         false => None,
     };
     if !cursor.accept_kind(TokenKind::RightParen) {

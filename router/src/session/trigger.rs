@@ -1,6 +1,6 @@
-//! CREATE and DROP TRIGGER. Every shard has a table's triggers, and runs them for the rows that it has; so a trigger may
-//! look at the row and at nothing else. Shardline writes rows too, when it moves them or takes changes back: those are
-//! no changes of clients, and the body that the servers get runs for clients' accounts alone.
+//! Parses CREATE and DROP TRIGGER. Every shard runs a table's triggers for its own rows, so a
+//! trigger may access only the current row. Data moves and compensation also write rows and must
+//! not fire triggers, so the body installed on the servers runs only for client accounts.
 
 use super::{end, routine};
 use crate::{
@@ -12,21 +12,21 @@ use crate::{
 };
 use std::borrow::Cow;
 
-/// What may stand between CREATE and the word TRIGGER.
+/// Maximum number of tokens between CREATE and TRIGGER.
 const HEAD_TOKENS_MAX: usize = 12;
-/// What stands around a body on the servers. Statements of clients come by accounts of this name, a number behind it.
+/// Wraps a body on the servers. Client statements run under accounts named `shardline-N`.
 const BEFORE: &str = "BEGIN /*shardline:*/ IF USER() LIKE 'shardline-%' THEN ";
 const BEHIND: &str = "; END IF; /*:shardline*/ END";
 
-/// What stands before and behind a body on the servers.
+/// The prefix and suffix that wrap a trigger body on the servers.
 pub const AROUND: [&str; 2] = [BEFORE, BEHIND];
 
-/// A body as the servers get it.
+/// Wraps a body so that it runs only for client statements.
 pub fn guarded(body: &str) -> String {
     format!("{BEFORE}{body}{BEHIND}")
 }
 
-/// A text that a server shows, with the body as it was written.
+/// Removes the wrapper that [`guarded`] adds from a server's trigger text.
 pub fn plain(text: &str) -> Cow<'_, str> {
     match text.split_once(BEFORE) {
         Some((head, body)) if body.ends_with(BEHIND) => {
@@ -36,7 +36,7 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Where the word TRIGGER stands, if it is such a statement.
+/// Finds the keyword TRIGGER in a CREATE or DROP TRIGGER.
 fn place(tokens: &Tokens<'_>) -> Option<usize> {
     let starts = tokens.is_keyword(0, "CREATE") || tokens.is_keyword(0, "DROP");
     let others = ["TABLE", "VIEW", "PROCEDURE", "FUNCTION", "EVENT", "INDEX", "DATABASE", "USER"];
@@ -46,12 +46,11 @@ fn place(tokens: &Tokens<'_>) -> Option<usize> {
     (!is_any(found)).then_some(found)
 }
 
-/// Whether it is such a statement.
+/// Whether the statement creates or drops a trigger.
 pub(crate) fn is(tokens: &Tokens<'_>) -> bool {
     place(tokens).is_some()
 }
 
-/// Reads one.
 pub(super) fn recognise(
     tokens: &Tokens<'_>,
     database: Option<&str>,
@@ -66,7 +65,7 @@ pub(super) fn recognise(
     }
     if (1..at).any(|index| tokens.is_keyword(index, "REPLACE")) {
         return Err(Refusal::not_supported(
-            "OR REPLACE is not there for what several shards have",
+            "CREATE OR REPLACE TRIGGER is not supported",
             "DROP TRIGGER IF EXISTS first",
         ));
     }
@@ -87,22 +86,22 @@ pub(super) fn recognise(
         return Err(cursor.unexpected("FOR EACH ROW"));
     }
     if cursor.accept_any(&["FOLLOWS", "PRECEDES"]) && cursor.identifier().is_none() {
-        return Err(cursor.unexpected("another trigger"));
+        return Err(cursor.unexpected("a trigger name"));
     }
     let text = |bytes: &[u8]| {
         String::from_utf8(bytes.to_vec()).map_err(|_| {
             Refusal::not_supported(
-                "the trigger's text is in a character set that shards would not all read alike",
+                "the trigger definition is not valid UTF-8",
                 "SET NAMES utf8mb4 before it",
             )
         })
     };
     let event = text(cursor.source(event))?;
     let (Some(first), Some(last)) = (tokens.get(cursor.index), tokens.last()) else {
-        return Err(cursor.unexpected("what the trigger does"));
+        return Err(cursor.unexpected("a trigger body"));
     };
     let body = text(&tokens.sql[first.span.range().start..last.span.range().end])?;
-    // A dump of a shard has it as the server does.
+    // A dump taken directly from a shard contains the wrapped body.
     let body = plain(&body).into_owned();
     let inner = Lexer::tokenize(body.as_bytes(), tokens.mode)?;
     routine::looks_at_nothing(&inner)?;
@@ -111,7 +110,7 @@ pub(super) fn recognise(
     Ok(TriggerStatement::Create { name, table, if_not_exists, event, assigned, unsteady, body })
 }
 
-/// The columns of the new row that a body gives values.
+/// Returns the `NEW` columns that a body assigns.
 fn assigned(tokens: &Tokens<'_>) -> Vec<String> {
     let is_new = |index: usize| {
         tokens.is_keyword(index, "NEW") && tokens.kind(index + 1) == Some(TokenKind::Dot)

@@ -1,4 +1,4 @@
-//! The texts that servers get for one execution of a template.
+//! Builds the SQL sent to the servers for one execution of a template.
 
 use super::{BindError, BindInput, Form, Template};
 use crate::{
@@ -11,10 +11,10 @@ use crate::{
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// What is written in another way where rows are brought to one server.
+/// Keywords whose clauses are rewritten in a compute plan.
 const REWRITTEN: &[&str] = &["MATCH", "PARTITION", "SYSTEM_TIME"];
 
-/// The longest alias that servers take.
+/// Maximum alias length that servers accept.
 const ALIAS_BYTES_MAX: usize = 255;
 
 /// An alias for a select item whose text changes, so that its column keeps its name.
@@ -29,20 +29,20 @@ pub(crate) fn alias(pieces: &Pieces<'_>, item: &Range<usize>) -> Edit {
     Edit { pieces: item.end..item.end, text }
 }
 
-/// Makes the texts of one execution.
+/// Builds the SQL text for one execution.
 pub(crate) struct Editor<'a> {
     pub(crate) template: &'a Template,
     pub(crate) input: &'a BindInput<'a>,
 }
 
 impl<'a> Editor<'a> {
-    /// The execution's own pieces: literals differ in length between texts.
+    /// Tokenizes this execution's own text, since literal lengths vary between executions.
     pub(crate) fn pieces(&self) -> Result<Pieces<'a>, Refusal> {
         Ok(Pieces::of(self.input.sql, self.template.mode)?)
     }
 
-    /// A splicer with the session's values, more edits, and the parameters written out
-    /// when `literal`.
+    /// Returns a splicer that applies the session's values and `edits`. With `literal`, it also
+    /// replaces parameters with literals.
     pub(crate) fn splicer<'p>(
         &self,
         pieces: &'p Pieces<'p>,
@@ -53,7 +53,7 @@ impl<'a> Editor<'a> {
         'a: 'p,
     {
         let no_escapes = self.template.mode.no_backslash_escapes;
-        // The pieces that an edit replaces: a call among them needs no edit of its own.
+        // A call inside pieces that an edit replaces needs no edit of its own.
         let mut covered = BTreeSet::new();
         if !self.template.calls.is_empty() {
             covered.extend(edits.iter().flat_map(|edit| edit.pieces.clone()));
@@ -85,7 +85,7 @@ impl<'a> Editor<'a> {
         nameless.iter().filter(changed).map(|range| alias(pieces, range)).collect()
     }
 
-    /// The text for one shard; parameters stay unless one of them was replaced.
+    /// Returns the SQL for one shard. Parameters are kept unless an edit replaces one.
     pub(crate) fn single(
         &self,
         edits: Vec<Edit>,
@@ -112,9 +112,8 @@ impl<'a> Editor<'a> {
     }
 }
 
-/// Whether a splice writes an expression with other spaces or without its comments, where
-/// the server names the column by the text. It does not for columns and literals, with or
-/// without parentheses.
+/// Whether splicing changes the whitespace or comments of an expression that the server names by
+/// its text. Columns and literals, even in parentheses, are not named that way.
 fn is_respaced(pieces: &Pieces<'_>, range: Range<usize>) -> bool {
     let plain = range.clone().all(|index| match pieces.kind(index) {
         Some(TokenKind::Dot | TokenKind::LeftParen | TokenKind::RightParen) => true,
@@ -124,7 +123,7 @@ fn is_respaced(pieces: &Pieces<'_>, range: Range<usize>) -> bool {
     !plain
         && (range.start + 1..range.end).any(|index| {
             let between = pieces.sql.get(pieces.end_of(index)..pieces.start_of(index));
-            // The server leaves the marks of executable comments out of the name.
+            // The server omits executable comment delimiters from the name.
             !matches!(between, Some(b"" | b" "))
                 && between.is_some_and(|text| !text.contains(&b'!'))
         })

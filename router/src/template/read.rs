@@ -1,5 +1,4 @@
-//! SELECTs with the values of one execution: on one shard, on several whose rows are merged, or on one server
-//! that is sent what it needs.
+//! Binds a SELECT to one execution's values, producing a single-shard, scatter or compute plan.
 
 use super::{BindError, BindInput, Editor, Form, Template, parts};
 use crate::{
@@ -14,13 +13,13 @@ use shardline_model::{id::ShardId, key::Literal};
 use std::collections::BTreeSet;
 
 impl Template {
-    /// The same read answered by one server from the shards' rows, with which a plan that merges them must agree. None
-    /// where two executions may differ.
+    /// Builds an equivalent compute plan to cross-check a scatter's result. None if two executions
+    /// may legitimately differ.
     pub fn again(&self, input: &BindInput<'_>, scatter: &Scatter) -> Option<Compute> {
         let Form::Read(form) = self.form() else { return None };
         let (values, editor) = (self.values(input), Editor { template: self, input });
         let pieces = editor.pieces().ok()?;
-        // A server rounds their sums as its plan has it.
+        // How a server rounds sums of quotients depends on its query plan.
         let sums_quotients = functions::calls(&pieces, 0..pieces.len(), &["SUM", "AVG"]).is_some()
             && (0..pieces.len()).any(|at| pieces.text(at) == b"/");
         let steady = !sums_quotients
@@ -46,7 +45,7 @@ impl Template {
         let compute = compute.as_ref().ok()?;
         match planner::compute::bind(compute, &values, input.catalog, limit, &editor) {
             Ok(Plan::Compute(mut compute)) if input.params.is_some() => {
-                // It is asked as text.
+                // It is sent as a plain query, so substitute the parameters.
                 let is_plain =
                     compute.statement.sql == ShardSql::Unchanged && compute.apart.is_none();
                 let sql = editor.splicer(&pieces, Vec::new(), true).text(0..pieces.len());
@@ -58,7 +57,7 @@ impl Template {
         }
     }
 
-    /// A read with an OFFSET, which the proxy has to know where a server applies it.
+    /// Binds a read with OFFSET, which the proxy must record when a server applies it.
     pub(super) fn bind_page(
         &self,
         form: &ReadForm,
@@ -87,7 +86,7 @@ impl Template {
         editor: &Editor<'_>,
     ) -> Result<Plan, BindError> {
         let shards = match form.route.destination(&values, input.catalog) {
-            // The connection that has the session's locks is not in its transaction.
+            // The connection that holds the session's named locks is outside its transaction.
             _ if form.traits.locks_names => BTreeSet::new(),
             Destination::One(shard) => {
                 return editor.plan_single(Target::Shard(shard), form.traits, InsertId::None);
@@ -148,7 +147,7 @@ impl Template {
         if shards.is_empty() {
             return Err(BindError::Refused(Refusal::not_supported(
                 "the statement's tables are on different shards",
-                "declare the smaller tables BROADCAST, or read the tables one by one",
+                "declare the smaller tables BROADCAST, or query the tables separately",
             )));
         }
         let pieces = editor.pieces().map_err(BindError::Refused)?;
@@ -157,8 +156,8 @@ impl Template {
             .map_err(BindError::Refused)?;
         if input.session.is_unmerged {
             return Err(BindError::Refused(Refusal::not_supported(
-                "its rows could not be merged",
-                "narrow it by WHERE",
+                "cannot merge the results from the shards",
+                "narrow the query with a WHERE clause",
             )));
         }
         let names: Vec<&str> = scatter

@@ -1,4 +1,4 @@
-//! The keys of the rows that an INSERT or REPLACE makes, or meets by them.
+//! The keys of the rows that an INSERT or REPLACE creates or conflicts with.
 
 use crate::{
     bind::{column_index, primary_key},
@@ -21,7 +21,7 @@ use shardline_model::{
 use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Where the values of a row's primary key are.
+/// The positions of the primary key values in an inserted row.
 #[derive(Debug)]
 pub(crate) struct PrimaryPlaces {
     places: SmallVec<[ColumnPlace; 1]>,
@@ -29,8 +29,8 @@ pub(crate) struct PrimaryPlaces {
 }
 
 impl PrimaryPlaces {
-    /// Of a broadcast or single table; None when other keys than those of the rows may be
-    /// met: by another unique key, or since a row that is there gets another primary key.
+    /// Locates the key of a broadcast or single table. None if other keys may be affected: through
+    /// another unique key, or because an existing row's primary key is reassigned.
     pub(crate) fn of(
         table: &Table,
         pieces: &Pieces<'_>,
@@ -47,8 +47,8 @@ impl PrimaryPlaces {
         Some(Self { places, key_types: primary_key_types(table)? })
     }
 
-    /// The primary key that a row will have; None when the text does not tell it. `id` is
-    /// what the cluster's sequence has to do with it.
+    /// Returns a row's primary key; None if the text does not determine it. `id` is the row's
+    /// AUTO_INCREMENT value, if the cluster's sequence manages it.
     fn key(
         &self,
         table: &Table,
@@ -64,7 +64,7 @@ impl PrimaryPlaces {
                 (true, Some(RowId::Explicit(id))) => Literal::Integer(*id),
                 _ => values.get(known(&row.values.get(place.position?)?.1)?)?,
             };
-            // The server gives the value.
+            // The server generates the value.
             if is_auto
                 && id.is_none()
                 && !matches!(literal, Literal::Integer(number) if number != 0)
@@ -94,7 +94,7 @@ pub(crate) fn reassigns(
     })
 }
 
-/// The rows of an INSERT that the cluster places, and those of global indexes. Ids are those that it was bound to.
+/// Returns the rows of a cluster-routed INSERT and of its global indexes, using the bound ids.
 pub(crate) fn of_form(
     form: &InsertForm,
     input: &BindInput<'_>,
@@ -113,7 +113,7 @@ pub(crate) fn of_form(
 
 fn form_keys(form: &InsertForm, input: &BindInput<'_>, values: &Values<'_>) -> Option<Keys> {
     let ids = row_ids(form, input, values).ok()?;
-    // The unique value of an id may have been that of a row with another shard key.
+    // An explicit id may previously have belonged to a row with another shard key.
     let explicit = || ids.iter().any(|id| matches!(id, RowId::Explicit(_)));
     if form.id_is_uncovered && (form.reassigns_id || explicit()) {
         return None;
@@ -132,7 +132,7 @@ fn form_keys(form: &InsertForm, input: &BindInput<'_>, values: &Values<'_>) -> O
     Some(Home::of(&form.table).listed(&keys, key_types, input.catalog))
 }
 
-/// The rows of an INSERT into a single table, whose text a server takes as it is.
+/// Returns the rows of an INSERT into a single table, which is sent to its server unchanged.
 pub(crate) fn of_text(table: &Table, values: &Values<'_>, catalog: &Catalog) -> TouchedRows {
     let keys = text_keys(table, values, catalog).unwrap_or(Keys::Unpinned);
     TouchedRows { space: space_of(table), keys }

@@ -1,4 +1,4 @@
-//! What statements touch: golden cases (`testdata/touches.case`) and properties.
+//! Golden and property tests of write sets and lock sets.
 
 use crate::{
     plan::{Plan, Refusal, Target},
@@ -74,7 +74,7 @@ fn touched(sql: &str) -> Result<(Plan, Touches), Refusal> {
     planned(&Case::default(), &catalog::catalog(3), sql.as_bytes())
 }
 
-/// Where a plan's parts go.
+/// Returns the shards that a plan runs on.
 fn shards(plan: &Plan) -> Vec<ShardId> {
     match plan {
         Plan::Single(single) => match single.target {
@@ -190,7 +190,7 @@ fn every_write_names_its_database() {
     assert!(writes > 30, "{writes}");
 }
 
-/// What a statement reads is known only while the catalog has a guard.
+/// Read sets are available only while the catalog has a guard.
 #[test]
 fn reads_are_told_while_there_are_guards() {
     let quiet = catalog::catalog(3);

@@ -1,4 +1,4 @@
-//! Test support for stored formats; never linked into `shardline`. See `docs/formats.md`.
+//! Test support for stored formats; never linked into `shardline`. See `docs/internals/formats.md`.
 //!
 //! - [`Walker`] derives the layout of a type from its `Deserialize` implementation, and builds
 //!   sample values that contain every enum variant.

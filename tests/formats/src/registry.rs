@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-/// What is known of one enum variant.
+/// The state of one enum variant during a walk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Variant {
     Unvisited,
-    /// It belongs to a later format version, or has no value.
+    /// The variant belongs to a later format version, or is uninhabited.
     Absent,
-    /// Its name and its fields.
+    /// The variant's name and fields.
     Visited(String),
 }
 

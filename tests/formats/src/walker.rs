@@ -10,13 +10,13 @@ use serde::de::{
 };
 use std::any::type_name;
 
-/// Values that are built at most, in search of every variant.
+/// Maximum number of values built while searching for every variant.
 const PASSES_MAX: usize = 200_000;
-/// How the error of a variant from a later format version begins.
+/// Prefix of the error for a variant from a later format version.
 const LATER_VERSION: &str = "requires cluster version";
 /// The error of an enum without variants, such as `Infallible`.
 const UNINHABITED: &str = "no value exists";
-/// Ends a pass that has met a variant which cannot be built for either reason.
+/// Ends a pass that reached a later-version or uninhabited variant.
 const RETRY: &str = "retry";
 
 /// Walks a type. Every `Option` is `Some`, collections have one element, and numbers and strings

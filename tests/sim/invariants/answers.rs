@@ -1,5 +1,5 @@
-//! Invariant 7: OK means durable; 40001 means that nothing of it remains; 08007 means decidable, and
-//! what `SHOW TRANSACTION STATUS` then reads is true.
+//! Invariant 7: OK means durable, SQLSTATE 40001 means no effect remains, and 08007 means the
+//! outcome can be determined: `SHOW TRANSACTION STATUS` reports it correctly.
 
 use crate::{
     network::Network,

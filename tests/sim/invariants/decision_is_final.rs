@@ -1,4 +1,4 @@
-//! Invariant 1: A `gtx` row never changes state: also not by being forgotten and inserted anew.
+//! Invariant 1: a `gtx` row never changes state, not even by being deleted and reinserted.
 
 use crate::{
     oracle::Invariant,

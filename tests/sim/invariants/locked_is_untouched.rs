@@ -1,5 +1,5 @@
-//! Invariant 4: No proxied transaction commits a change to a key locked by another xid, while that one
-//! is undecided, or aborted and not undone.
+//! Invariant 4: no proxied transaction commits a change to a key locked by another xid while that
+//! xid is in doubt, or aborted and not yet compensated.
 
 use super::owner;
 use crate::{

@@ -1,5 +1,5 @@
-//! The invariants of the protocol, one file each: what is asked at each local commit or at
-//! the end, that it holds for all seeds, and the bugs that it catches.
+//! The commit protocol's invariants. Each module has the check made at each local commit or at the
+//! end, a test that it holds for all seeds, and tests that it catches injected bugs.
 
 pub(crate) mod answers;
 pub(crate) mod committed_everywhere;
@@ -20,7 +20,7 @@ use crate::{
 use shardline_model::id::Incarnation;
 use shardline_txn::xid::Xid;
 
-/// What a local commit is a part of.
+/// Returns the distributed transaction that a local commit belongs to, if any.
 pub(crate) fn owner(changes: &[Change]) -> Option<Xid> {
     changes.iter().find_map(|change| match change {
         Change::Gtx(names, _) => Some(names.xid),
@@ -29,7 +29,7 @@ pub(crate) fn owner(changes: &[Change]) -> Option<Xid> {
     })
 }
 
-/// A server is about to make these changes durable and visible.
+/// Checks invariants just before a server makes `changes` durable and visible.
 pub(crate) fn before_commit(server: &Server, account: Option<Incarnation>, changes: &[Change]) {
     // Without an account of an incarnation it came around the proxies.
     if account.is_some() {
@@ -42,12 +42,12 @@ pub(crate) fn before_commit(server: &Server, account: Option<Incarnation>, chang
     server.oracle.truth(|truth| record(truth, server, changes));
 }
 
-/// They are.
+/// Checks invariants just after a local commit.
 pub(crate) fn after_commit(server: &Server, _changes: &[Change]) {
     undecided_is_locked::after_commit(server);
 }
 
-/// Nothing is under way.
+/// Checks invariants at the end of the run, when nothing is in progress.
 pub(crate) fn at_the_end(network: &Network, oracle: &Oracle) {
     undecided::at_the_end(network, oracle);
     answers::at_the_end(network, oracle);

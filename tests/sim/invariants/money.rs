@@ -1,5 +1,5 @@
-//! The money: each account has what the committed transactions left on it, so the total is
-//! what it was.
+//! Conservation of money: each balance reflects exactly the committed transactions, so the total is
+//! unchanged.
 
 use crate::{
     network::Network,

@@ -1,14 +1,14 @@
-//! A `strict` read is of one moment: there is an order of all reads and writes that has each between
-//! its question and its answer, and in which the read sees exactly what was written before it.
+//! A `strict` read is a consistent snapshot: some order of all reads and writes places each between
+//! its request and its response, and the read sees exactly the writes before it.
 
 use crate::engine::Micros;
 
-/// What was done on a shard, and what that says of the shard's commits, which are counted.
+/// An operation on a shard, related to the shard's commit counter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Deed {
-    /// It is the commit of this number.
+    /// A write, with its commit number.
     Write(u64),
-    /// It saw so many.
+    /// A read, with the number of commits it saw.
     Read(u64),
 }
 
@@ -18,7 +18,7 @@ pub(crate) struct Op {
     pub shard: usize,
     pub deed: Deed,
     pub asked: Micros,
-    /// None when it never was.
+    /// Response time; `None` if no response arrived.
     pub answered: Option<Micros>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Moment {
     pub answered: Micros,
 }
 
-/// What is wrong with the order of a read among all others.
+/// Describes how a `strict` read violates the order of `ops`, if it does.
 pub(crate) fn disorder(moment: &Moment, ops: &[Op]) -> Option<String> {
     let shown = |op: &Op| moment.shown[op.shard];
     let is_after = |op: &Op| match op.deed {

@@ -1,5 +1,5 @@
-//! Invariant 8: A tombstone outlives its incarnation: it goes only when nothing of the incarnation can
-//! reach any shard any more. And when all is over, nothing of a dead incarnation is left.
+//! Invariant 8: a tombstone is deleted only when its incarnation can no longer reach any shard. At
+//! the end of the run, no state of a dead incarnation remains.
 
 use crate::{
     network::Network,
@@ -38,7 +38,7 @@ pub(crate) fn before_commit(server: &Server, changes: &[Change]) {
     }
 }
 
-/// A day after the end.
+/// Checks the state one day after the end of the run.
 pub(crate) fn when_swept(network: &Network, leases: &Leases, oracle: &Oracle) {
     for server in network.servers.iter() {
         server.with(|state| {

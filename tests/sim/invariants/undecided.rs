@@ -1,5 +1,5 @@
-//! Invariant 6: With all shards up, nothing is undecided for more than 5 s; and when nothing is under
-//! way any more, no branch and no lock is left, nothing is stuck.
+//! Invariant 6: with all shards up, no transaction is in doubt for more than 5 s. Once the cluster
+//! is idle, no branch or lock remains and nothing is stuck.
 
 use crate::{
     engine::Micros,
@@ -8,7 +8,7 @@ use crate::{
 };
 use shardline_txn::outcome::Decision;
 
-/// Five seconds after all was up again.
+/// Checks the state 5 s after all faults were healed.
 pub(crate) fn when_healed(network: &Network, oracle: &Oracle, healed: Micros) {
     for server in network.servers.iter() {
         server.with(|state| {

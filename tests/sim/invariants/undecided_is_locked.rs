@@ -1,6 +1,6 @@
-//! Invariant 3: A snapshot that shows undecided data shows its `rlock`: on every state that a server
-//! has ever committed, each changed key of a branch that is undecided, or aborted and not
-//! undone, carries that branch's lock.
+//! Invariant 3: a snapshot that shows in-doubt data also shows its `rlock`. In every committed
+//! server state, each key changed by a branch that is in doubt, or aborted and not yet compensated,
+//! carries that branch's lock.
 
 use crate::{client::lock_of, oracle::Invariant, server::Server};
 use shardline_txn::outcome::Decision;

@@ -1,5 +1,5 @@
-//! Invariant 5: Restoring rows and deleting the branch are one local transaction: each branch is
-//! applied once, and undone once or never, and only when ABORTED.
+//! Invariant 5: restoring rows and deleting the branch are one local transaction. Each branch is
+//! applied once, and is compensated at most once and only if ABORTED.
 
 use crate::{
     oracle::{Account, BranchTruth, Invariant},

@@ -20,17 +20,17 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// In `0..end`.
+    /// Returns a number in `0..end`.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end.max(1)
     }
 
-    /// In `from..to`.
+    /// Returns a number in `from..to`.
     pub fn between(&mut self, from: u64, to: u64) -> u64 {
         from + self.below(to - from)
     }
 
-    /// True so many times in a thousand.
+    /// Returns true with a probability of `chance` in 1,000.
     pub fn per_mille(&mut self, chance: u64) -> bool {
         self.below(1_000) < chance
     }

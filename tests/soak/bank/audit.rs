@@ -1,4 +1,4 @@
-//! The end: what the shards hold, against what the clients were told.
+//! The final audit: compares the shards' contents with the outcomes reported to clients.
 
 use crate::bank::{
     deed::{Deed, Fate, Kind, Transfer, Unknown},
@@ -10,20 +10,19 @@ use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::Cluster;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Violations that are listed.
+/// Maximum number of violations listed.
 const LISTED_MAX: usize = 20;
 
-/// A row of the journal and its state.
+/// Journal rows and their states, by id.
 type Journal = BTreeMap<u64, (Transfer, i64)>;
 
-/// An account.
 struct Account {
     balance: i64,
     moves: u64,
     rounds: u64,
 }
 
-/// How many operations ended how, over all clients.
+/// Number of operations by outcome, over all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Told {
     pub(crate) acknowledged: u64,
@@ -33,7 +32,7 @@ pub(crate) struct Told {
     pub(crate) asked: u64,
 }
 
-/// Compares. Everything is up, and nothing is under way.
+/// Runs the audit. All processes must be up and the cluster idle.
 pub(crate) async fn audit(cluster: &Cluster, bank: &Bank, deeds: &[Deed]) -> Result<Told> {
     let mut audit = Audit::read(cluster).await?;
     audit.money(bank);
@@ -85,7 +84,7 @@ impl Audit {
         Ok(Audit { accounts, journal, violations: Vec::new() })
     }
 
-    /// Each account holds what the journal says, so the total is what it was.
+    /// Checks that each balance matches the journal and that the total is unchanged.
     fn money(&mut self, bank: &Bank) {
         let mut due: BTreeMap<u64, i64> =
             (0..TRIOS).flat_map(|trio| bank.trio(trio)).map(|id| (id, BALANCE)).collect();
@@ -135,7 +134,7 @@ impl Audit {
         Ok(())
     }
 
-    /// What SHOW TRANSACTION STATUS says agrees with what is there, and with what it said before.
+    /// Checks SHOW TRANSACTION STATUS against the data and against its earlier answer.
     fn status(&mut self, deed: &Deed, unknown: &Unknown, there: bool, now: &str) {
         let agrees = match now {
             "committed" | "forgotten" => there,
@@ -152,7 +151,7 @@ impl Audit {
         }
     }
 
-    /// No row of the journal that nobody wrote.
+    /// Checks that every journal row was written by a recorded operation.
     fn strangers(&mut self, deeds: &[Deed]) {
         let known: BTreeSet<u64> = deeds
             .iter()
@@ -166,7 +165,7 @@ impl Audit {
         }
     }
 
-    /// Operations without a row in the journal are counted by the accounts.
+    /// Checks operations that have no journal row against the accounts' counters.
     fn counters(&mut self, bank: &Bank, deeds: &[Deed]) {
         let mut moves: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         let mut rounds: BTreeMap<usize, (u64, u64)> = BTreeMap::new();

@@ -1,25 +1,24 @@
-//! What a client did, and what it was told.
+//! Recorded client operations and their reported outcomes.
 
-/// One operation.
+/// One recorded operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Deed {
-    /// What it was to do.
     pub(crate) kind: Kind,
-    /// What the client was told.
+    /// The outcome reported to the client.
     pub(crate) fate: Fate,
-    /// In which way it was done, for people who read of a violation.
+    /// The SQL variant used, for violation reports.
     #[expect(dead_code, reason = "shown by Debug")]
     pub(crate) way: &'static str,
 }
 
-/// What an operation does.
+/// The type of an operation.
 #[derive(Clone, Debug)]
 pub(crate) enum Kind {
-    /// Money from one account to another, with a row in the journal.
+    /// Transfers money between two accounts and inserts a journal row.
     Transfer(Transfer),
-    /// Money between the two pockets of one account.
+    /// Moves money from `balance` to `saved` within one account.
     Move { account: u64 },
-    /// The same on all accounts of a trio.
+    /// Moves money from `balance` to `saved` in every account of a trio.
     Round { trio: usize },
 }
 
@@ -32,30 +31,30 @@ pub(crate) struct Transfer {
     pub(crate) amount: i64,
 }
 
-/// What the client was told, or what it must assume.
+/// The outcome of an operation, as far as the client can tell.
 #[derive(Clone, Debug)]
 pub(crate) enum Fate {
-    /// It is done.
+    /// The operation committed.
     Acknowledged,
-    /// Nothing of it was done.
+    /// The operation had no effect.
     Refused(String),
-    /// It is whole or absent.
+    /// The operation either committed in full or had no effect.
     Unknown(Unknown),
 }
 
-/// An operation whose end the client was not told.
+/// Details of an operation whose outcome was not reported to the client.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Unknown {
-    /// The error.
+    /// The error message.
     pub(crate) text: String,
-    /// The transaction's name, if the error says it.
+    /// The transaction id, if the error includes it.
     pub(crate) xid: Option<String>,
-    /// What SHOW TRANSACTION STATUS said at once.
+    /// The result of SHOW TRANSACTION STATUS immediately afterwards.
     pub(crate) status: Option<String>,
 }
 
 impl Fate {
-    /// Of an error that came in answer to what was to be committed.
+    /// Classifies an error returned for a commit.
     pub(crate) fn of_commit(error: &mysql_async::Error) -> Self {
         let mysql_async::Error::Server(server) = error else {
             return Fate::Unknown(Unknown { text: error.to_string(), ..Unknown::default() });

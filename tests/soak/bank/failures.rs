@@ -1,5 +1,5 @@
-//! What fails: proxies crash at their fault points, are killed and stopped; servers are killed and
-//! stopped; links are cut. All by a seeded generator.
+//! Seeded fault injection: proxies crash at fault points, proxies and servers are killed or paused,
+//! and network links are cut.
 
 use crate::bank::{
     faults::{self, Hits},
@@ -17,16 +17,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long one life of a proxy may be.
+/// Range of a proxy's lifetime between restarts, in milliseconds.
 const LIFE_MS: (u64, u64) = (2_500, 7_000);
-/// For how long a proxy is stopped so that its lease is over and it is cut off.
+/// A pause long enough for a proxy's lease to expire and the proxy to be fenced.
 pub(crate) const BEYOND_LEASE: Duration = Duration::from_millis(8_600);
-/// For how long a server is stopped so that the outcome of commits is not known in time.
+/// A server pause long enough that commit outcomes cannot be determined in time.
 const SILENCE: Duration = Duration::from_millis(12_500);
-/// How long clients work before that.
+/// How long clients run before that server pause.
 const WORK: Duration = Duration::from_millis(2_500);
 
-/// What was done, for the record.
+/// Counts of injected faults, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Done(pub(crate) BTreeMap<&'static str, u64>);
 
@@ -42,7 +42,7 @@ impl Done {
     }
 }
 
-/// One proxy lives and dies, again and again, until the time is over. `logs`: of all proxies.
+/// Repeatedly crashes and restarts one proxy until time is up. `logs` covers all proxies.
 pub(crate) async fn proxy(
     node: &mut Node,
     logs: &[PathBuf],
@@ -81,7 +81,7 @@ pub(crate) async fn proxy(
     Ok(done)
 }
 
-/// A proxy is stopped for longer than its lease.
+/// Pauses a proxy for longer than its lease.
 pub(crate) async fn outlast_lease(node: &mut Node) -> Result<Done> {
     let mut done = Done::default();
     if node.process.pid().is_err() {
@@ -96,7 +96,7 @@ pub(crate) async fn outlast_lease(node: &mut Node) -> Result<Done> {
     Ok(done)
 }
 
-/// A server is stopped, in the middle of many commits, until the proxies have given up asking it.
+/// Pauses a server in the middle of many commits until the proxies stop waiting for it.
 pub(crate) async fn silence(
     proxies: &mut [Node],
     servers: &mut [Server],
@@ -128,7 +128,7 @@ async fn stop_for(process: &shardline_tests::process::Process, ms: u64) {
     }
 }
 
-/// Servers and links fail, one after the other, until the time is over. All are up at the end.
+/// Fails servers and links one at a time until time is up. All are up on return.
 pub(crate) async fn servers(
     servers: &mut [Server],
     relays: &[Relay],

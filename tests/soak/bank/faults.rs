@@ -1,5 +1,5 @@
-//! The named fault points of a proxy: which there are, how each is reached on purpose, and how often
-//! each was, by what the proxies log.
+//! The proxy's named fault points: the list, how to reach each one, and hit counts taken from the
+//! proxy logs.
 
 use crate::bank::random::Random;
 use anyhow::{Context, Result, ensure};
@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-/// All of them.
+/// All fault points that this test exercises.
 pub(crate) const POINTS: [&str; 21] = [
     "commit.reader",
     "commit.check",
@@ -35,10 +35,10 @@ pub(crate) const POINTS: [&str; 21] = [
     "read.before_snapshot",
 ];
 
-/// Those that only a reader comes to who asks for a barrier; `tests/system/txn_reads` makes them fail.
+/// Fault points that only barrier reads reach; the `strict` read tests cover them.
 const OF_BARRIERS: [&str; 2] = ["barrier.after_raise", "barrier.before_end"];
 
-/// How a point fails.
+/// The fault injected at a point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Action {
     Error,
@@ -46,15 +46,15 @@ pub(crate) enum Action {
     Crash,
 }
 
-/// All of them, in the order in which a plan has them: nothing comes after a crash.
+/// All actions in the order of a fault plan; nothing can follow a crash.
 pub(crate) const ACTIONS: [Action; 3] = [Action::Error, Action::Pause, Action::Crash];
 
-/// How often what happened where.
+/// Hit counts by fault point and action.
 #[derive(Default)]
 pub(crate) struct Hits(BTreeMap<(&'static str, Action), u64>);
 
 impl Hits {
-    /// Counts what the logs say.
+    /// Counts the hits in the proxy logs.
     pub(crate) fn of_logs<'a>(logs: impl IntoIterator<Item = &'a Path>) -> Self {
         let mut hits = Hits::default();
         for log in logs {
@@ -83,17 +83,17 @@ impl Hits {
         }
     }
 
-    /// How often a point failed in this way.
+    /// Returns the hits of a point with this action.
     pub(crate) fn of(&self, point: &'static str, action: Action) -> u64 {
         self.0.get(&(point, action)).copied().unwrap_or_default()
     }
 
-    /// How often a point failed.
+    /// Returns the hits of a point over all actions.
     pub(crate) fn all(&self, point: &'static str) -> u64 {
         ACTIONS.iter().map(|action| self.of(point, *action)).sum()
     }
 
-    /// The points that still miss something.
+    /// Returns the points with under `times` hits, or under `each` for some action.
     pub(crate) fn missing(&self, times: u64, each: u64) -> Vec<&'static str> {
         let enough = |point: &&'static str| {
             self.all(point) >= times && ACTIONS.iter().all(|one| self.of(point, *one) >= each)
@@ -101,7 +101,7 @@ impl Hits {
         POINTS.iter().filter(|point| !enough(point)).copied().collect()
     }
 
-    /// The point to be tried next: one of those that crashed least.
+    /// Picks the next point to try from those with the fewest crashes.
     pub(crate) fn rarest(&self, random: &mut Random, except: &[&'static str]) -> &'static str {
         let there = POINTS.iter().filter(|point| !except.contains(point));
         // Points that were never reached come first.
@@ -111,7 +111,7 @@ impl Hits {
         least[random.below(least.len() as u64) as usize]
     }
 
-    /// A line for each point.
+    /// Formats one line for each point.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for point in POINTS {
@@ -124,8 +124,8 @@ impl Hits {
     }
 }
 
-/// `SHARDLINE_FAULTS` for one life of a proxy: the point fails, pauses, and crashes, and what leads
-/// there happens before.
+/// Builds `SHARDLINE_FAULTS` for one proxy lifetime: the faults that lead to `point`, then an
+/// error, a pause and a crash at it.
 pub(crate) fn plan(point: &'static str, random: &mut Random) -> String {
     let mut plan = provoked(point);
     // A proxy lives for seconds, and on a slow server it may reach a rare point only once.
@@ -141,7 +141,7 @@ pub(crate) fn plan(point: &'static str, random: &mut Random) -> String {
     plan.join(",")
 }
 
-/// What must go wrong before a proxy comes to a point.
+/// Returns the faults that must occur before a proxy reaches `point`.
 fn provoked(point: &str) -> Vec<String> {
     // Most commits are refused after all branches have prepared.
     let refused =

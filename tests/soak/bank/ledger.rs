@@ -1,4 +1,4 @@
-//! The bank: its tables, and which account is on which shard.
+//! The bank's tables and the placement of its accounts on shards.
 
 use anyhow::{Context, Result};
 use mysql_async::Conn;
@@ -6,14 +6,13 @@ use shardline_model::{catalog::Catalog, key::KeyPart};
 use shardline_tests::{Cluster, sql};
 use std::sync::Arc;
 
-/// Shards.
 pub(crate) const SHARDS: usize = 3;
-/// Trios: accounts that one operation changes alike, one on each shard.
+/// Number of trios. A trio is one account per shard, updated by one statement.
 pub(crate) const TRIOS: usize = 16;
-/// What each account begins with.
+/// Initial balance of each account.
 pub(crate) const BALANCE: i64 = 1_000;
 
-/// `saved` belongs to the balance too; `moves` and `rounds` count operations.
+/// The schema. `saved` is part of an account's money; `moves` and `rounds` count operations.
 const TABLES: [&str; 3] = [
     "CREATE DATABASE bank",
     "CREATE TABLE bank.account (id BIGINT NOT NULL PRIMARY KEY, trio INT NOT NULL, \
@@ -23,7 +22,7 @@ const TABLES: [&str; 3] = [
      target BIGINT NOT NULL, amount BIGINT NOT NULL, state INT NOT NULL) SHARD BY HASH (id)",
 ];
 
-/// Where everything is.
+/// Maps accounts and journal rows to shards.
 pub(crate) struct Bank {
     catalog: Arc<Catalog>,
     /// The accounts of a trio, by shard.
@@ -31,7 +30,7 @@ pub(crate) struct Bank {
 }
 
 impl Bank {
-    /// Makes the tables and the accounts.
+    /// Creates the tables and the accounts.
     pub(crate) async fn open(cluster: &Cluster) -> Result<Self> {
         let mut client: Conn = cluster.connect(0).await?;
         sql::run(&mut client, &TABLES).await?;
@@ -59,7 +58,7 @@ impl Bank {
         Ok(bank)
     }
 
-    /// The shard of a row, from 0.
+    /// Returns the zero-based index of the shard that owns a row.
     fn shard(&self, table: &str, id: u64) -> Result<usize> {
         let table = self.catalog.table("bank", table).context("a table")?;
         let group = table.group(&self.catalog).context("its group")?;
@@ -70,7 +69,7 @@ impl Bank {
         Ok(number - 1)
     }
 
-    /// The first journal number from `from` on that lies on the shard.
+    /// Returns the first journal id, at or after `from`, that the shard owns.
     pub(crate) fn journal_on(&self, shard: usize, from: u64) -> Result<u64> {
         for id in from.. {
             if self.shard("journal", id)? == shard {
@@ -80,12 +79,11 @@ impl Bank {
         anyhow::bail!("no number is on shard {shard}")
     }
 
-    /// An account.
+    /// Returns the id of a trio's account on a shard.
     pub(crate) fn account(&self, trio: usize, shard: usize) -> u64 {
         self.trios[trio][shard]
     }
 
-    /// All accounts of a trio.
     pub(crate) fn trio(&self, trio: usize) -> [u64; SHARDS] {
         self.trios[trio]
     }

@@ -1,10 +1,10 @@
-//! A bank on three shards behind two proxies, while servers, proxies and links fail: money is
-//! constant, what was acknowledged is there whole, what was refused is not there at all.
+//! Bank soak test: three shards and two proxies, while servers, proxies and links fail. The total
+//! is constant, acknowledged operations are fully applied, and rejected ones have no effect.
 //!
-//! - `SHARDLINE_BANK_SECONDS=600` runs for so long instead of 60 s, and asks for 20 faults at each
-//!   named point instead of one (nightly). A run of under 60 s asks for none.
-//! - `SHARDLINE_BANK_SEED=17` chooses the same operations and faults again. Real processes are
-//!   not deterministic: the seed repeats the schedule, not what happens.
+//! - `SHARDLINE_BANK_SECONDS=600` sets the duration (default 60 s) and requires 20 hits of each
+//!   fault point instead of one (nightly). A run of under 60 s requires none.
+//! - `SHARDLINE_BANK_SEED=17` repeats the choice of operations and faults. Real processes are not
+//!   deterministic, so the seed repeats the schedule but not the outcome.
 
 mod deed;
 mod ledger;

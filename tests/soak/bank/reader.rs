@@ -1,5 +1,5 @@
-//! A client that reads the whole bank at the levels `atomic` and `strict`, again and again: the money is all there in
-//! each read, and a trio goes round together.
+//! A client that repeatedly reads all accounts at the `atomic` and `strict` levels. Every read must
+//! see the full total, and equal `rounds` counters within each trio.
 
 use crate::bank::{
     ledger::{BALANCE, SHARDS, TRIOS},
@@ -11,12 +11,12 @@ use shardline_base::Shutdown;
 use shardline_tests::sql;
 use std::time::Duration;
 
-/// How long it waits for a connection or an answer.
+/// Timeout for connecting and for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Between two reads, and before it tries again.
+/// Pause between reads and before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Reads until told to stop; how many reads were answered.
+/// Reads until stopped. Returns the number of successful reads.
 pub(crate) async fn read(proxies: Vec<Opts>, mut random: Random, stop: Shutdown) -> Result<u64> {
     let total = (BALANCE * (TRIOS * SHARDS) as i64).to_string();
     let (mut reads, mut turn, mut level) = (0, 0, "");

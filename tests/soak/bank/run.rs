@@ -1,4 +1,4 @@
-//! The test itself: clients work, rounds of failures come and go, and at the end all must agree.
+//! The test driver: runs clients through rounds of faults, then audits the result.
 
 use crate::bank::{
     audit,
@@ -23,26 +23,26 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// Clients, half of them on each proxy.
+/// Number of clients, half on each proxy.
 const TELLERS: usize = 8;
-/// How long it runs unless the environment says otherwise.
+/// Default duration, in seconds.
 const SECONDS: u64 = 60;
-/// From here on it is the long run, which asks for many faults at each point.
+/// A run of at least this many seconds requires many hits of each fault point.
 const LONG_SECONDS: u64 = 600;
-/// How long failures last before a pause in which all must be resolved.
+/// Duration of a fault round; all transactions must be resolved in the pause after it.
 const ROUND: Duration = Duration::from_secs(12);
-/// The kinds of rounds, in turn.
+/// The rotation of round types.
 const ROUNDS: [Round; 5] =
     [Round::Faults, Round::Lease, Round::Silence, Round::Faults, Round::Faults];
-/// How long the proxies go on without a shard, before all are up.
+/// How long the proxies run with a shard down before everything is up.
 const WITHOUT_SHARD: Duration = Duration::from_millis(1_500);
-/// How long nothing fails after everything is resolved.
+/// Fault-free time after all transactions are resolved.
 const CALM: Duration = Duration::from_secs(2);
-/// Within what time of all shards being up every transaction is resolved.
+/// Every transaction must be resolved within this time of all shards being up.
 const RESOLVED: Duration = Duration::from_secs(5);
-/// How long it is waited for, so that the time can be told.
+/// Maximum wait for resolution; longer than the limit so that the time can be reported.
 const RESOLVED_MAX: Duration = Duration::from_secs(30);
-/// In what time all that is committed is forgotten, when nobody works any more.
+/// Time limit for cleaning up committed transactions once the load has stopped.
 const FORGOTTEN: Duration = Duration::from_secs(30);
 
 fn number(name: &str) -> Option<u64> {
@@ -71,18 +71,18 @@ async fn money_is_constant_whatever_dies() -> Result<()> {
     })
 }
 
-/// What fails in one round.
+/// The faults of one round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
-    /// Proxies at their fault points, servers and links.
+    /// Proxy fault points, server failures and link failures.
     Faults,
-    /// The same, and one proxy is stopped for longer than its lease.
+    /// As `Faults`, and one proxy is paused for longer than its lease.
     Lease,
-    /// A server says nothing for so long that clients are told that the outcome is not known.
+    /// A server is unresponsive for so long that clients get "outcome unknown" errors.
     Silence,
 }
 
-/// The running test.
+/// The state of the running test.
 struct Day {
     cluster: Cluster,
     bank: Arc<Bank>,
@@ -160,7 +160,7 @@ impl Day {
         Hits::of_logs(self.logs.iter().map(PathBuf::as_path))
     }
 
-    /// A client ends early only when it saw what must not be.
+    /// Fails if a client has exited early, which it does only on a violation.
     async fn check_tellers(&mut self) -> Result<()> {
         if let Some(at) = self.tellers.iter().position(JoinHandle::is_finished) {
             self.tellers.remove(at).await.context("a client panicked")??;
@@ -171,7 +171,7 @@ impl Day {
         Ok(())
     }
 
-    /// Failures, for a while.
+    /// Runs one round of faults.
     async fn round(&mut self, round: Round) -> Result<()> {
         self.uptime.down();
         let mut random = || Random::new(self.random.next());
@@ -199,7 +199,7 @@ impl Day {
         Ok(())
     }
 
-    /// Everything comes up, in either order, and what was left unfinished is finished in time.
+    /// Restarts everything, in either order, and waits for pending transactions to resolve.
     async fn calm(&mut self) -> Result<()> {
         let late = self.random.below(2 * self.cluster.shards.len() as u64) as usize;
         let Cluster { proxies, shards, .. } = &mut self.cluster;
@@ -246,7 +246,7 @@ impl Day {
         Ok(())
     }
 
-    /// Nobody works any more: what is there agrees with what was said.
+    /// Stops the load and audits the data against the reported outcomes.
     async fn end(&mut self) -> Result<()> {
         self.stop.trigger();
         let mut deeds = Vec::new();
@@ -270,7 +270,7 @@ impl Day {
         self.logs()
     }
 
-    /// No lock and no prepared branch is left on any shard.
+    /// Checks that no lock or prepared branch remains on any shard.
     async fn forgotten(&self) -> Result<()> {
         const LEFT: &str = "SELECT CONCAT((SELECT COUNT(*) FROM _shardline.rlock), ' locks, ', \
              (SELECT COUNT(*) FROM _shardline.branch WHERE state = 1), ' branches')";
@@ -285,7 +285,7 @@ impl Day {
         Ok(())
     }
 
-    /// Nothing panicked, was stuck, or was found decided against the protocol.
+    /// Checks the logs for panics, stuck branches and protocol violations.
     fn logs(&self) -> Result<()> {
         const BAD: [&str; 3] = ["panicked", "is stuck", "that was given up is committed"];
         for log in &self.logs {
@@ -298,7 +298,7 @@ impl Day {
     }
 }
 
-/// What clients were told besides OK, without what differs from one to the next.
+/// Counts the errors returned to clients, with their variable parts removed.
 fn reasons(deeds: &[Deed]) -> BTreeMap<String, u64> {
     let mut reasons = BTreeMap::new();
     for deed in deeds {

@@ -1,5 +1,5 @@
-//! The statements of a transfer, in one of several ways: what applications do, and what undoing finds
-//! hard.
+//! Generates the statements of a transfer in several variants: common application patterns, and
+//! cases that are hard to compensate.
 
 use crate::bank::{
     deed::Transfer,
@@ -8,34 +8,34 @@ use crate::bank::{
 };
 use anyhow::Result;
 
-/// What a statement is answered by.
+/// The expected result of a statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// It changes so many rows.
+    /// This number of affected rows.
     Rows(u64),
-    /// It does not matter.
+    /// Any result.
     Any,
-    /// This error, and the transaction goes on.
+    /// This error number; the transaction continues.
     Error(u16),
 }
 
 /// A transaction up to its COMMIT.
 pub(crate) struct Steps {
-    /// What begins it.
+    /// Statements that start the transaction.
     pub(crate) begin: Vec<&'static str>,
-    /// The rest of it.
+    /// The transaction's body, with the expected results.
     pub(crate) statements: Vec<(String, Wanted)>,
-    /// What puts the session back afterwards.
+    /// A statement that resets the session afterwards.
     pub(crate) after: Option<&'static str>,
-    /// In which way, for people.
+    /// The variant's name, for reports.
     pub(crate) way: &'static str,
 }
 
-/// "Duplicate entry".
+/// The "Duplicate entry" error.
 const DUPLICATE: u16 = 1062;
 
 impl Steps {
-    /// A transfer. `next`: the next number for the journal.
+    /// Generates a transfer. `next` is the next journal id.
     pub(crate) fn of(
         bank: &Bank,
         transfer: Transfer,
@@ -128,7 +128,7 @@ impl Steps {
     }
 }
 
-/// How a transaction begins, and what follows its end.
+/// Picks the statements that start a transaction and the one that follows its end.
 fn beginning(random: &mut Random) -> (Vec<&'static str>, Option<&'static str>) {
     match random.below(10) {
         0 => (vec!["SET autocommit = 0"], Some("SET autocommit = 1")),

@@ -1,4 +1,4 @@
-//! A client of the bank: one operation after the other, each noted with what it was told.
+//! A bank client: runs operations one at a time and records each with its outcome.
 
 use crate::bank::{
     deed::{Deed, Fate, Kind, Transfer, Unknown},
@@ -12,31 +12,30 @@ use shardline_base::Shutdown;
 use shardline_tests::sql;
 use std::{sync::Arc, time::Duration};
 
-/// How long a client waits for an answer before it hangs up. A commit may take 17 s: for locks, for
-/// its branches, for its anchor, for its outcome.
+/// Response timeout, after which the client disconnects. A commit may take 17 s, waiting for locks,
+/// its branches, its anchor and its outcome.
 const PATIENCE: Duration = Duration::from_secs(25);
-/// How long it waits for a connection.
+/// Connect timeout.
 const CONNECT: Duration = Duration::from_secs(5);
-/// Before it tries again.
+/// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
-/// One in so many acknowledged transactions is asked about.
+/// The status of one in this many acknowledged transactions is checked.
 const ASKED: u64 = 40;
 
-/// One client.
 pub(crate) struct Teller {
     pub(crate) bank: Arc<Bank>,
-    /// From 0.
+    /// Zero-based client index.
     pub(crate) number: usize,
-    /// The proxies, its own first.
+    /// All proxies, this client's own first.
     pub(crate) proxies: Vec<Opts>,
     pub(crate) random: Random,
     pub(crate) stop: Shutdown,
-    /// The next number for the journal; each client has a range of its own.
+    /// The next journal id; each client has its own range.
     pub(crate) next: u64,
 }
 
 impl Teller {
-    /// Works until told to stop.
+    /// Runs until stopped and returns the recorded operations.
     pub(crate) async fn work(mut self) -> Result<Vec<Deed>> {
         let mut deeds = Vec::new();
         let (mut connection, mut turn) = (None, 0);
@@ -62,7 +61,7 @@ impl Teller {
         Ok(deeds)
     }
 
-    /// One operation, and whether the connection is of further use.
+    /// Runs one operation. Also returns whether the connection is still usable.
     async fn one(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
         match self.random.below(100) {
             0..15 => self.move_pockets(connection).await,
@@ -71,7 +70,7 @@ impl Teller {
         }
     }
 
-    /// One row on one shard, by itself.
+    /// Updates one row on one shard in autocommit mode.
     async fn move_pockets(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
         let trio = self.random.below(TRIOS as u64) as usize;
         let account = self.bank.account(trio, self.random.below(SHARDS as u64) as usize);
@@ -83,7 +82,7 @@ impl Teller {
         self.alone(connection, kind, "one row", &statement, 1).await
     }
 
-    /// Rows on all shards by one statement. Each client has a trio that only it goes round.
+    /// Updates this client's own trio, one row on each shard, in one statement.
     async fn round(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
         let trio = self.number;
         let [a, b, c] = self.bank.trio(trio);
@@ -118,7 +117,7 @@ impl Teller {
         Ok((Deed { kind, fate, way }, usable))
     }
 
-    /// Money between two accounts, with a row in the journal that lies wherever chance wants it.
+    /// Transfers money between two accounts, with a journal row on a random shard.
     async fn transfer(&mut self, connection: &mut Conn) -> Result<(Deed, bool)> {
         let random = &mut self.random;
         let one_shard = random.per_mille(150);
@@ -149,8 +148,8 @@ impl Teller {
         Ok((Deed { kind: Kind::Transfer(transfer), fate, way }, usable))
     }
 
-    /// Runs a transaction. `hang_up`: the client goes away so long after it said COMMIT, and without
-    /// saying it at zero.
+    /// Runs a transaction. With `hang_up`, the client disconnects that long after sending COMMIT,
+    /// or without sending it if the delay is zero.
     async fn run(
         &mut self,
         connection: &mut Conn,
@@ -215,7 +214,7 @@ impl Teller {
         })
     }
 
-    /// What an error says that came in answer to what was to be committed.
+    /// Determines the outcome from an error returned for a commit.
     async fn ended(&self, connection: &mut Conn, error: &mysql_async::Error) -> (Fate, bool) {
         let mut fate = Fate::of_commit(error);
         let mut open = is_open(error);
@@ -228,7 +227,7 @@ impl Teller {
         (fate, open)
     }
 
-    /// The transaction just acknowledged is not said to be anything but committed.
+    /// Checks that the status of the just-acknowledged transaction agrees with its commit.
     async fn check_status(&self, connection: &mut Conn) -> Result<bool> {
         let asked = sql::rows(connection, "SHOW TRANSACTION STATUS");
         let Ok(Ok(rows)) = tokio::time::timeout(PATIENCE, asked).await else { return Ok(false) };
@@ -239,7 +238,7 @@ impl Teller {
     }
 }
 
-/// The word of SHOW TRANSACTION STATUS.
+/// Returns the status that SHOW TRANSACTION STATUS reports.
 pub(crate) async fn status_of(connection: &mut Conn, xid: &str) -> Result<String> {
     let statement = format!("SHOW TRANSACTION STATUS '{xid}'");
     let asked = sql::rows(connection, &statement);

@@ -1,8 +1,8 @@
-//! Watches the shards for transactions that are not decided or not undone, around the proxies, and
-//! takes the time that they stay so while nothing hinders their end.
+//! Polls the shards directly for transactions that are in doubt or not yet compensated, and
+//! measures how long they stay so while no fault prevents their resolution.
 //!
-//! The time is counted in looks at the shards: on a machine that is so busy that a look takes
-//! seconds, a look still counts for no more than [`LOOK_MAX`].
+//! Time is accumulated per poll, and a poll counts for at most [`LOOK_MAX`] even if a busy machine
+//! makes it take seconds.
 
 use anyhow::{Context, Result};
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
@@ -14,41 +14,41 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
+/// Polling interval.
 const PERIOD: Duration = Duration::from_millis(100);
-/// What counts for one look at most.
+/// Maximum time counted for one poll.
 const LOOK_MAX: Duration = Duration::from_millis(400);
-/// How long a shard may take to answer a look.
+/// Timeout for a shard's response to a poll.
 const ANSWER: Duration = Duration::from_secs(2);
 
-/// `gtx.state` of what is committed.
+/// The `gtx.state` of a committed transaction.
 const COMMITTED: u8 = 1;
 
-/// What the watch has seen, shared with those who fail things on purpose.
+/// The monitor's observations, shared with the fault injectors.
 #[derive(Clone, Default)]
 pub(crate) struct Uptime(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// The last look while all shards are up, and a proxy that nothing is done to.
+    /// Time of the last poll, while all shards and a fault-free proxy are up.
     up: Option<Instant>,
-    /// How long all was up so far.
+    /// Accumulated time with everything up.
     clock: Duration,
-    /// What the clock said when all came up for the last time.
+    /// Value of `clock` when everything last came up.
     came_up: Duration,
-    /// Those that are unfinished, and what the clock said when they were seen first.
+    /// Unfinished transactions, with the value of `clock` when first observed.
     unfinished: BTreeMap<Xid, Duration>,
-    /// Looks at all shards that were answered.
+    /// Number of polls that all shards answered.
     looks: u64,
-    /// How long each took to be finished, counted from the time that nothing hindered it.
+    /// Each transaction's time to finish, counted from when no fault prevented it.
     took: Vec<(Duration, Xid)>,
-    /// Decisions, which never change.
+    /// Observed decisions, which must never change.
     decided: BTreeMap<Xid, u8>,
-    /// Those that did.
+    /// Transactions whose decision changed.
     flips: Vec<Xid>,
 }
 
-/// What one look saw.
+/// The result of one poll.
 #[derive(Default)]
 struct Look {
     unfinished: BTreeSet<Xid>,
@@ -60,31 +60,31 @@ impl Uptime {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something is down from now on.
+    /// Records that a fault has begun.
     pub(crate) fn down(&self) {
         self.state().up = None;
     }
 
-    /// All is up from now on.
+    /// Records that everything is up.
     pub(crate) fn up(&self) {
         let mut state = self.state();
         state.up = Some(Instant::now());
         state.came_up = state.clock;
     }
 
-    /// Looks that were answered by all shards.
+    /// Returns the number of polls that all shards answered.
     pub(crate) fn looks(&self) -> u64 {
         self.state().looks
     }
 
-    /// Those that were unfinished already when all came up, and still are.
+    /// Returns the transactions that have been unfinished since everything came up.
     pub(crate) fn left(&self) -> Vec<Xid> {
         let state = self.state();
         let old = state.unfinished.iter().filter(|(_, since)| **since <= state.came_up);
         old.map(|(xid, _)| *xid).collect()
     }
 
-    /// How long finished ones took, sorted, with those that are not finished yet.
+    /// Returns the sorted times to finish, including transactions still unfinished.
     pub(crate) fn times(&self) -> Vec<(Duration, Xid)> {
         let state = self.state();
         let unfinished = state.unfinished.iter().map(|(xid, since)| (state.clock - *since, *xid));
@@ -93,7 +93,7 @@ impl Uptime {
         times
     }
 
-    /// Transactions whose decision changed.
+    /// Returns the transactions whose decision changed.
     pub(crate) fn flips(&self) -> Vec<Xid> {
         self.state().flips.clone()
     }
@@ -126,7 +126,7 @@ impl Uptime {
     }
 }
 
-/// Looks until told to stop.
+/// Polls until stopped.
 pub(crate) async fn watch(shards: Vec<OptsBuilder>, uptime: Uptime, stop: Shutdown) {
     let mut connections: Vec<Option<Conn>> = shards.iter().map(|_| None).collect();
     while !stop.is_triggered() {
@@ -140,8 +140,8 @@ pub(crate) async fn watch(shards: Vec<OptsBuilder>, uptime: Uptime, stop: Shutdo
     }
 }
 
-/// The unfinished transactions of all shards: those with a branch that is prepared, and no
-/// decision to commit.
+/// Finds the unfinished transactions on all shards: those with a prepared branch and no commit
+/// decision.
 async fn look(shards: &[OptsBuilder], connections: &mut [Option<Conn>]) -> Result<Look> {
     for (options, connection) in shards.iter().zip(&mut *connections) {
         if connection.is_none() {

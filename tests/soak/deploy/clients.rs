@@ -1,4 +1,4 @@
-//! Clients that write without a pause through whichever proxy takes them, and know what must be there.
+//! Clients that write continuously through any available proxy and track acknowledged rows.
 
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::{Conn, DriverError, Error, OptsBuilder, prelude::Queryable};
@@ -10,12 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A proxy that goes says so, where a client sends a statement at that moment.
+/// The error that a proxy returns for a statement sent while it shuts down.
 const SHUTDOWN: u16 = 1053;
-/// How long a client may look for a proxy.
+/// Timeout for finding an available proxy.
 const LOST_MAX: Duration = Duration::from_secs(20);
 
-/// How to log in at one of the proxies.
+/// Returns the connection options for a proxy.
 pub(crate) fn options(address: &str) -> OptsBuilder {
     OptsBuilder::default()
         .ip_or_hostname(address)
@@ -25,25 +25,25 @@ pub(crate) fn options(address: &str) -> OptsBuilder {
         .prefer_socket(false)
 }
 
-/// The clients, until they are asked.
+/// The running clients.
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
     running: Vec<tokio::task::JoinHandle<Result<Written>>>,
 }
 
-/// What a client did.
+/// A client's statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Written {
-    /// Rows that were acknowledged.
+    /// Number of acknowledged rows.
     pub(crate) rows: u64,
-    /// How often it had to connect again.
+    /// Number of reconnects.
     pub(crate) moves: u64,
-    /// The longest time without an answer.
+    /// The longest time without a response.
     pub(crate) longest: Duration,
 }
 
 impl Clients {
-    /// Starts some, each with keys of its own, on `bank.written (id)`.
+    /// Starts `count` clients, each writing its own keys to `bank.written (id)`.
     pub(crate) fn start(count: u64, addresses: &[String]) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let running = (0..count).map(|client| {
@@ -53,7 +53,7 @@ impl Clients {
         Self { running: running.collect(), stop }
     }
 
-    /// Stops them; what they did together.
+    /// Stops the clients and returns their combined statistics.
     pub(crate) async fn stop(self) -> Result<Written> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Written::default();
@@ -95,7 +95,7 @@ async fn write(client: u64, addresses: &[String], stop: &AtomicBool) -> Result<W
     Ok(done)
 }
 
-/// Whether the connection was over before the statement: drivers connect again then.
+/// Whether the connection was closed before the statement, so drivers would reconnect.
 fn is_over(error: &Error) -> bool {
     match error {
         Error::Server(error) => error.code == SHUTDOWN,
@@ -104,7 +104,7 @@ fn is_over(error: &Error) -> bool {
     }
 }
 
-/// Connects to the next proxy that takes one.
+/// Connects to the next proxy that accepts a connection.
 async fn find(addresses: &[String], at: &mut usize) -> Result<Conn> {
     let begun = Instant::now();
     loop {

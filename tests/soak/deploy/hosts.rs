@@ -1,4 +1,5 @@
-//! Machines in namespaces: each has systemd, sshd and an address, and this process is in their network.
+//! Simulated hosts in Linux namespaces, each with systemd, sshd and an IP address. The test process
+//! runs on their network.
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures_util::future::BoxFuture;
@@ -14,20 +15,20 @@ use std::{
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 
-/// Set for the process that is in the network of its own.
+/// Environment variable set for the process that runs inside the network namespace.
 const INSIDE: &str = "SHARDLINE_TEST_NETWORK";
-/// What the cluster's processes said on a machine.
+/// Command that prints a host's Shardline logs.
 const JOURNAL: &str = "journalctl --no-pager -o short-precise -u 'shardline*' | tail -n 400";
-/// How long a machine may take to let one in.
+/// Timeout for a host to accept SSH logins.
 const BOOT: Duration = Duration::from_secs(90);
-/// The address of this process in that network.
+/// The test process's address on the hosts' network.
 const OWN: &str = "10.77.0.254/24";
 
-/// One test at a time has machines.
+/// Allows only one test at a time to run hosts.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Runs a test again in namespaces of its own, where it may make networks and mounts, and which end with it.
-/// True in the process that is to go on.
+/// Re-runs a test in its own namespaces, where it may create networks and mounts that end with it.
+/// Returns true in the process that should run the test body.
 pub(crate) fn inside(test: &str) -> Result<bool> {
     if std::env::var_os(INSIDE).is_some() {
         return Ok(true);
@@ -47,7 +48,7 @@ pub(crate) fn inside(test: &str) -> Result<bool> {
     Ok(false)
 }
 
-/// The machines, and what an operator needs to reach them.
+/// The hosts, and what an operator needs to reach them.
 pub(crate) struct Hosts {
     folder: Folder,
     names: Vec<String>,
@@ -66,7 +67,7 @@ impl Machine {
 }
 
 impl Hosts {
-    /// Starts machines of these names at `10.77.0.1` and so on.
+    /// Starts hosts with these names at consecutive addresses from `10.77.0.1`.
     pub(crate) async fn start(names: &[&str]) -> Result<Self> {
         let folder = Folder::new()?;
         let path = folder.path().to_owned();
@@ -107,12 +108,12 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Makes a build the operator's program, without the symbols that are most of its size.
+    /// Installs a build as the operator's binary, stripped of symbols to reduce its size.
     pub(crate) fn use_program(&self, build: &Path) -> Result<()> {
         run("strip", &["-o", text(&self.program())?, text(build)?])
     }
 
-    /// Waits until a machine lets one in.
+    /// Waits until a host accepts SSH logins.
     async fn reached(&self, name: &str) -> Result<()> {
         let machine = self.machine(name)?;
         wait::until(&format!("{name} lets one in"), BOOT, || async {
@@ -141,7 +142,7 @@ impl Hosts {
         command.spawn().context("starting a machine")
     }
 
-    /// Ends a machine without a word.
+    /// Powers a host off abruptly.
     pub(crate) fn switch_off(&self, name: &str) -> Result<()> {
         let machine = self.machine(name)?;
         let mut process = machine.process.lock().map_err(|_| anyhow!("a lost lock"))?;
@@ -150,7 +151,7 @@ impl Hosts {
         run("ip", &["link", "del", &format!("to-{name}")])
     }
 
-    /// Starts a machine again, with the disk that it had.
+    /// Boots a host again with its previous disk.
     pub(crate) async fn switch_on(&self, name: &str) -> Result<()> {
         let machine = self.machine(name)?;
         let started = self.boot(name, &machine.address)?;
@@ -158,17 +159,17 @@ impl Hosts {
         self.reached(name).await
     }
 
-    /// Its cable is pulled out: it works on, and nobody hears of it.
+    /// Disconnects a host from the network; it keeps running.
     pub(crate) fn pull(&self, name: &str) -> Result<()> {
         run("ip", &["link", "set", &format!("to-{name}"), "down"])
     }
 
-    /// Its cable is plugged in again.
+    /// Reconnects a host to the network.
     pub(crate) fn plug(&self, name: &str) -> Result<()> {
         run("ip", &["link", "set", &format!("to-{name}"), "up"])
     }
 
-    /// What one machine sends to another is lost from now on, or not any more. Others hear both.
+    /// Starts or stops dropping packets from `from` to `to`. Other hosts are unaffected.
     pub(crate) fn swallow(&self, from: &str, to: &str, lost: bool) -> Result<()> {
         let (net, to) = (format!("--net={}", self.network(from)?.display()), self.machine(to)?);
         let mut all = vec![&*net, "ip", "neigh"];
@@ -188,13 +189,13 @@ impl Hosts {
         run("nsenter", &all)
     }
 
-    /// The network as a machine sees it.
+    /// Returns the path of a host's network namespace.
     fn network(&self, name: &str) -> Result<PathBuf> {
         let process = self.machine(name)?.process.lock().map_err(|_| anyhow!("a lost lock"))?;
         Ok(format!("/proc/{}/ns/net", process.id()).into())
     }
 
-    /// Runs something on a thread of its own, as a process of the machine would run.
+    /// Runs work on a separate thread in a host's network namespace.
     pub(crate) fn run_on<T: Send + 'static>(
         &self,
         name: &str,
@@ -212,7 +213,7 @@ impl Hosts {
         tokio::spawn(async move { end.await.context("a thread ended")? })
     }
 
-    /// What the cluster's processes said on all machines.
+    /// Returns the Shardline logs of all hosts.
     pub(crate) fn journals(&self) -> Result<String> {
         let said = |name: &String| {
             let journal = self.on(name, JOURNAL)?;
@@ -221,44 +222,43 @@ impl Hosts {
         self.names.iter().map(said).collect()
     }
 
-    /// What starting a machine has said.
+    /// Returns a host's boot log.
     fn log(&self, name: &str) -> String {
         fs::read_to_string(self.folder.path().join(format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// Where files of the test can be.
+    /// Returns a directory for the test's files.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// The program, as it would be in a release.
+    /// Returns the path of the operator's binary, prepared as in a release.
     pub(crate) fn program(&self) -> PathBuf {
         self.folder.path().join("shardline")
     }
 
-    /// How `ssh` gets to the machines by their names.
+    /// Returns the path of an SSH configuration that maps host names to the hosts.
     pub(crate) fn ssh_config(&self) -> PathBuf {
         self.folder.path().join("ssh_config")
     }
 
-    /// The address of each machine.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.machines.iter().map(|machine| machine.address.clone()).collect()
     }
 
-    /// Runs a command on a machine.
+    /// Runs a command on a host.
     pub(crate) fn on(&self, name: &str, command: &str) -> Result<Output> {
         let mut ssh = Command::new("ssh");
         ssh.arg("-F").arg(self.ssh_config()).args(["-o", "ConnectTimeout=5", name, command]);
         ssh.stdin(Stdio::null()).output().context("ssh")
     }
 
-    /// Runs a command on a machine, which must succeed; what it printed.
+    /// Runs a command on a host and returns its output. The command must succeed.
     pub(crate) fn said(&self, name: &str, command: &str) -> Result<String> {
         printed(&format!("{name}: {command}"), self.on(name, command)?)
     }
 
-    /// Runs `shardline` here, as the operator.
+    /// Runs `shardline` locally, as the operator.
     pub(crate) fn operator(&self, arguments: &[&str]) -> Result<Output> {
         let mut command = Command::new(self.program());
         command.args(arguments).env("SHARDLINE_SSH_CONFIG", self.ssh_config());
@@ -266,7 +266,7 @@ impl Hosts {
         command.env("APP_PASSWORD", "pass word").stdin(Stdio::null()).output().context("shardline")
     }
 
-    /// The same, which must succeed.
+    /// Runs `shardline` as the operator and returns its output. It must succeed.
     pub(crate) fn operate(&self, arguments: &[&str]) -> Result<String> {
         let begun = Instant::now();
         let output = self.operator(arguments)?;
@@ -303,7 +303,7 @@ impl Drop for Hosts {
     }
 }
 
-/// Control groups are removed from the inside out.
+/// Removes a cgroup, children first.
 fn remove_group(path: &Path) {
     for child in fs::read_dir(path).into_iter().flatten().flatten() {
         if child.path().is_dir() {

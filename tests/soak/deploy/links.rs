@@ -1,7 +1,8 @@
-//! Three machines with everything on each, replica groups across them, and clients on all of them, while links are cut
-//! and processes are killed: nothing that was acknowledged may be lost, and nobody may read what is out of date.
+//! Network partition test: three hosts each run every component and clients, with replica groups
+//! across them, while links are cut and processes are killed. No acknowledged write may be lost and
+//! no read may be stale.
 //!
-//! `SHARDLINE_LINKS_SECONDS` says for how long, `SHARDLINE_LINKS_SEED` repeats a run's choices.
+//! `SHARDLINE_LINKS_SECONDS` sets the duration; `SHARDLINE_LINKS_SEED` repeats a run's choices.
 
 use crate::deploy::{
     clients::options,
@@ -35,26 +36,25 @@ users:
 ";
 
 const HOSTS: [&str; 3] = ["db1", "db2", "db3"];
-/// How long things fail when nothing else is said.
+/// Default duration of fault injection, in seconds.
 const SECONDS: u64 = 45;
-/// A write must succeed again after so long, whatever has failed.
+/// Writes must succeed again within this time of any fault.
 const BACK: Duration = Duration::from_secs(40);
-/// How long it may take until all servers do what they are to do.
+/// Timeout for all servers to become healthy.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// Between two faults.
+/// Pause between faults.
 const SOON: Duration = Duration::from_secs(2);
 
-/// What happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// A machine is alone, with a proxy, a metadata node, a primary and clients.
+    /// A host is isolated, with a proxy, a metadata node, a primary and clients.
     Alone,
-    /// Two machines do not hear each other; the third one hears both.
+    /// Two hosts cannot reach each other; the third reaches both.
     Apart,
-    /// Everything that runs on a machine is killed.
+    /// All processes on a host are killed.
     Killed,
-    /// Everything that runs on a machine stands still, and goes on as if nothing had been.
+    /// All processes on a host are paused and later resumed.
     Stopped,
 }
 
@@ -127,7 +127,7 @@ async fn under_clients(hosts: &Hosts) -> Result<()> {
     wait::until("replicas have what primaries have", HEALTHY, || async { equal(hosts) }).await
 }
 
-/// Two of three metadata nodes stand still for longer than leases last.
+/// Pauses two of the three metadata nodes for longer than a lease.
 async fn without_a_majority(hosts: &Hosts, clients: &Clients) -> Result<()> {
     let tell = |name: &str| {
         let command = format!("systemctl kill --signal={name} shardline-meta");
@@ -153,7 +153,7 @@ async fn without_a_majority(hosts: &Hosts, clients: &Clients) -> Result<()> {
     healthy(hosts).await
 }
 
-/// Something happens, or ends.
+/// Starts or ends a fault.
 fn strike(hosts: &Hosts, fault: Fault, host: &str, other: &str, begins: bool) -> Result<()> {
     match (fault, begins) {
         (Fault::Alone, true) => hosts.pull(host),
@@ -170,12 +170,12 @@ fn strike(hosts: &Hosts, fault: Fault, host: &str, other: &str, begins: bool) ->
     }
 }
 
-/// Sends a signal to all processes of the cluster on a machine.
+/// Sends a signal to all cluster processes on a host.
 fn signal(hosts: &Hosts, host: &str, name: &str) -> Result<()> {
     hosts.said(host, &format!("systemctl kill --signal={name} 'shardline*'")).map(|_| ())
 }
 
-/// Waits until every replica follows its primary.
+/// Waits until every replica replicates from its primary.
 async fn healthy(hosts: &Hosts) -> Result<()> {
     wait::until("all servers do their part", HEALTHY, || async {
         for (shard, port) in [("s1", 3311), ("s2", 3312)] {
@@ -193,7 +193,7 @@ async fn healthy(hosts: &Hosts) -> Result<()> {
     .await
 }
 
-/// Asks a database server on a machine.
+/// Queries a database server on a host.
 fn ask(hosts: &Hosts, at: usize, port: u16, question: &str) -> Result<String> {
     let socket = format!("/var/lib/shardline/sockets/10.77.0.{at}-{port}.sock");
     hosts.said(HOSTS[at - 1], &format!("mariadb -u root -S {socket} -N -B -e '{question}'"))

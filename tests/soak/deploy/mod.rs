@@ -1,5 +1,5 @@
-//! A cluster on three machines, by `shardline cluster`: put there, used, upgraded under load, brought back, and
-//! saved from a version that does not serve. The machines are namespaces with a systemd of their own.
+//! Tests `shardline cluster` on three hosts: deployment, use, upgrade under load, recovery, and
+//! rollback of a broken version. The hosts are namespaces, each with its own systemd.
 
 mod clients;
 mod hosts;
@@ -34,13 +34,13 @@ users:
   app: {password: \"${APP_PASSWORD}\"}
 ";
 
-/// How long a machine's processes may take after a power failure.
+/// Timeout for a host's processes to start after a power failure.
 const POWER_ON: Duration = Duration::from_secs(60);
 
-/// How long the metadata service waits for a proxy that is silent.
+/// How long the metadata service waits for an unresponsive proxy.
 const LEASE: Duration = Duration::from_secs(6);
 
-/// How long clients write before and after what is done to the cluster.
+/// How long clients write before and after each cluster operation.
 const STEADY: Duration = Duration::from_secs(2);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,8 +109,8 @@ async fn the_whole_way(hosts: &Hosts) -> Result<()> {
     sql::run(&mut connection, &["INSERT INTO bank.written VALUES (-5), (-6), (-7), (-8)"]).await
 }
 
-/// Another build of the same cluster version, and the way back, while clients write:
-/// they move to other proxies, and nothing fails.
+/// Upgrades to another build of the same cluster version and rolls back, under load. Clients
+/// reconnect to other proxies and no statement fails.
 async fn replaced_under_load(hosts: &Hosts, addresses: &[String]) -> Result<()> {
     let before = version(hosts, "db1")?;
     let next = hosts.folder().join("next");
@@ -140,7 +140,7 @@ async fn replaced_under_load(hosts: &Hosts, addresses: &[String]) -> Result<()> 
     Ok(())
 }
 
-/// A version whose proxy ends at once: all hosts go back to what they ran.
+/// Upgrades to a build whose proxy exits at once: all hosts must roll back.
 async fn saved_from_a_bad_version(hosts: &Hosts, addresses: &[String]) -> Result<()> {
     let before = version(hosts, "db1")?;
     let bad = hosts.folder().join("bad");
@@ -170,7 +170,7 @@ async fn saved_from_a_bad_version(hosts: &Hosts, addresses: &[String]) -> Result
     Ok(())
 }
 
-/// A machine is gone for good, with a replica, a metadata node and a proxy: another one takes its place.
+/// Replaces a permanently lost host that ran a replica, a metadata node and a proxy.
 async fn replaced_after_its_loss(hosts: &Hosts, addresses: &[String]) -> Result<()> {
     hosts.switch_off("db2")?;
     // Its last writes may be on nobody else: a person says that this is so.

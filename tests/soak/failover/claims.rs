@@ -1,5 +1,5 @@
-//! Supervisors that stand still or die in the middle of a deed, and operators who get in each other's way. The test is
-//! such a supervisor: it claims servers by the same code.
+//! Tests supervisors that pause or crash mid-operation, and conflicting operator commands. The test
+//! acts as such a supervisor and claims servers through the production code.
 
 use crate::failover::{
     faults::signal,

@@ -1,4 +1,4 @@
-//! A replica whose server somebody else runs: it joins with nothing, and gets a copy when it has gone its own way.
+//! Tests an externally managed replica: it joins empty, and is rebuilt if it diverges.
 
 use crate::failover::world::World;
 use anyhow::{Context, Result, ensure};
@@ -8,7 +8,7 @@ use shardline_tests::{server, sql, wait};
 use std::{fs, time::Duration};
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// As the servers of a group begin.
+/// Startup options of the servers in a replica group.
 const OF_A_GROUP: [&str; 4] = [
     "--read-only=ON",
     "--rpl-semi-sync-master-enabled=ON",

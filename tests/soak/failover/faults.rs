@@ -1,24 +1,23 @@
-//! What happens to servers.
+//! Faults injected into database servers.
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 use shardline_tests::random::Random;
 use std::{path::PathBuf, time::Instant};
 
-/// What happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// kill -9; its process is started again.
+    /// `kill -9` of the primary, which is then restarted.
     KillPrimary,
-    /// SIGSTOP, until the shard works without it.
+    /// SIGSTOP of the primary, until the shard works without it.
     StopPrimary,
-    /// `read_only` is set behind everybody's back.
+    /// `read_only` is set directly on the primary.
     ReadOnlyPrimary,
-    /// Its disk is full until the shard works without it; then there is room, and it is started again.
+    /// The primary's disk is full until failover; it is then freed and the server restarted.
     FullPrimary,
-    /// kill -9.
+    /// `kill -9` of a replica.
     KillReplica,
-    /// SIGSTOP for a while.
+    /// Temporary SIGSTOP of a replica.
     StopReplica,
 }
 
@@ -45,19 +44,19 @@ impl Fault {
     }
 }
 
-/// Something that happened.
+/// An injected fault that has not been healed.
 #[derive(Debug)]
 pub(crate) struct Struck {
     pub(crate) server: String,
     pub(crate) at: Instant,
-    /// The process that does nothing until it is healed.
+    /// Pid of the stopped process, if any.
     pub(crate) stopped: Option<u32>,
-    /// The file that makes its disk full.
+    /// The marker file that simulates a full disk, if any.
     pub(crate) full: Option<PathBuf>,
 }
 
 impl Struck {
-    /// A stopped server goes on.
+    /// Ends the fault so that the server can continue.
     pub(crate) async fn heal(self) -> Result<()> {
         if let Some(full) = &self.full {
             // A server that was made anew has lost it with its folder.

@@ -1,14 +1,14 @@
-//! A primary whose disk is full answers, and does nothing more: a replica takes its place.
+//! Tests failover from a primary that still responds but cannot write because its disk is full.
 
 use crate::failover::world::World;
 use anyhow::{Context, Result, ensure};
 use shardline_tests::{folder::Folder, sql, wait};
 use std::{process::Command, time::Duration};
 
-/// Clients of a server with a full disk wait for so long at most.
+/// Writes must succeed again within this time of the disk filling up.
 const BACK: Duration = Duration::from_secs(20);
 
-/// The library that makes disks full.
+/// Compiles the preload library that simulates a full disk, and returns its path.
 pub(crate) fn library(folder: &Folder) -> Result<String> {
     let source = shardline_tests::checkout().join("tests/soak/failover/full_disk.c");
     let library = folder.path().join("full_disk.so").display().to_string();

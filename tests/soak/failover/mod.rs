@@ -1,9 +1,9 @@
-//! Shards as replica groups while their servers fail: two shards with two replicas each under clients
-//! that know what must be there. No acknowledged write may be lost and no stale answer given; what fails
-//! must be back soon.
+//! Failover soak test: two shards with two replicas each, under clients that verify their data
+//! while servers fail. No acknowledged write may be lost, no read may be stale, and service must
+//! recover quickly.
 //!
-//! `SHARDLINE_FAILOVER_SECONDS` says how long servers fail at random, `SHARDLINE_FAILOVER_SEED` repeats a
-//! run's choices.
+//! `SHARDLINE_FAILOVER_SECONDS` sets the duration of random faults; `SHARDLINE_FAILOVER_SEED`
+//! repeats a run's choices.
 
 mod claims;
 mod elsewhere;
@@ -27,14 +27,14 @@ use std::{
 };
 use world::World;
 
-/// How long servers fail when nothing else is said.
+/// Default duration of fault injection, in seconds.
 const SECONDS: u64 = 45;
-/// A write must succeed again after so long, whatever has failed.
+/// Writes must succeed again within this time of any fault.
 const BACK: Duration = Duration::from_secs(30);
 
-/// For how long the supervisor remembers who was replaced.
+/// How long the supervisor remembers a replaced primary.
 const WINDOW: Duration = Duration::from_secs(301);
-/// A fault that comes so soon after another of its shard may meet a replica that is still new.
+/// A fault this soon after the shard's previous one may find a replica not yet caught up.
 const SOON: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! What is not done, and that the journal says why.
+//! Tests failovers that the supervisor refuses, and the reasons it records in the journal.
 
 use crate::failover::{
     faults::signal,
@@ -124,7 +124,7 @@ async fn other(world: &World, number: usize) -> Result<Server> {
     servers.into_iter().nth(number).context("a replica")
 }
 
-/// The primary of `s1` hangs, and the supervisor has said that it leaves the next step to a person.
+/// Hangs the primary of `s1` and waits until the supervisor defers to the operator.
 async fn hang_under_suggest(world: &World) -> Result<(Server, u32)> {
     world.settled().await?;
     world.command(&["failover", "suggest"]).await?;

@@ -1,4 +1,4 @@
-//! The cluster, its servers by their parts, and the checks at the end.
+//! The failover test fixture: the cluster, its servers by role, and the final checks.
 
 use crate::failover::faults::{Fault, Struck, signal};
 use anyhow::{Context, Result, ensure};
@@ -18,10 +18,10 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// How long it may take until all servers do what they are to do.
+/// Timeout for all servers to become healthy.
 const HEALTHY: Duration = Duration::from_secs(240);
 
-/// A statement in the words of the server: MySQL has others for replication.
+/// Translates a statement for the server: MySQL has different replication syntax.
 pub(crate) async fn says(connection: &mut Conn, sql: &str) -> Result<String> {
     let version = sql::value(connection, "SELECT VERSION()").await?;
     Ok(if version.contains("MariaDB") { sql.to_owned() } else { sql.replace("SLAVE", "REPLICA") })
@@ -52,7 +52,7 @@ impl World {
         Self::start_with(replicas, &[]).await
     }
 
-    /// The same with variables for its processes.
+    /// Starts the cluster with extra environment variables for its processes.
     pub(crate) async fn start_with(replicas: u32, variables: &[(&str, &str)]) -> Result<Self> {
         let replicas = replicas.to_string();
         let arguments = ["--shards", "2", "--replicas", &replicas];
@@ -62,7 +62,7 @@ impl World {
         Ok(world)
     }
 
-    /// How clients log in.
+    /// Returns the client connection options.
     pub(crate) fn options(&self) -> Opts {
         self.cluster.options().into()
     }
@@ -88,7 +88,7 @@ impl World {
         leftover::find(&folder).first().copied().with_context(|| format!("no {}", server.name))
     }
 
-    /// Something happens at a shard.
+    /// Injects a fault into a shard.
     pub(crate) async fn strike(
         &self,
         place: Place,
@@ -129,14 +129,15 @@ impl World {
         Ok(Struck { server: server.name.clone(), at, stopped, full })
     }
 
-    /// The disk of a server that was started with [`crate::failover::full_disk::library`] is full until this file is removed.
+    /// Simulates a full disk until the returned file is removed. The server must have been started
+    /// with [`crate::failover::full_disk::library`].
     pub(crate) fn fill_disk(&self, server: &Server) -> Result<PathBuf> {
         let full = self.cluster.dir().join("shards").join(&server.name).join("full");
         std::fs::write(&full, "")?;
         Ok(full)
     }
 
-    /// Waits until every replica follows its primary, which takes writes.
+    /// Waits until every primary accepts writes and every replica replicates from it.
     pub(crate) async fn healthy(&self) -> Result<()> {
         let waited = wait::until("all servers do their part", HEALTHY, || async {
             for shard in ["s1", "s2"] {
@@ -166,14 +167,14 @@ impl World {
         }
     }
 
-    /// The same, and the supervisor has had the time to see it.
+    /// Waits until the servers are healthy and the supervisor has had time to observe it.
     pub(crate) async fn settled(&self) -> Result<()> {
         self.healthy().await?;
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         self.healthy().await
     }
 
-    /// Waits until the journal has a text.
+    /// Waits until the journal contains `text`.
     pub(crate) async fn journal_says(&self, text: &str) -> Result<()> {
         wait::until("the journal says it", HEALTHY, || async {
             let journal = self.journal().await?;
@@ -183,7 +184,7 @@ impl World {
         .await
     }
 
-    /// Replaces a primary; for how many milliseconds statements waited.
+    /// Runs a switchover and returns how long statements waited, in milliseconds.
     pub(crate) async fn switch_over(&self, shard: &str) -> Result<u64> {
         let output = self.command(&["switchover", shard, "-o", "json"]).await?;
         let done: serde_json::Value = serde_json::from_str(&output).context("its answer")?;
@@ -202,7 +203,7 @@ impl World {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// Whether the last word on a shard is that nobody takes over, since a replica was new or restarted.
+    /// Whether a shard's last journal entry refuses failover as a replica had not caught up.
     pub(crate) async fn may_lack_something(&self, place: Place) -> Result<bool> {
         let catalog = self.cluster.catalog().await?;
         let mut notes = catalog.supervision.journal.iter().rev();
@@ -210,12 +211,12 @@ impl World {
         Ok(last.is_some_and(|note| note.text.contains("had not caught up")))
     }
 
-    /// Whether a replica of a shard was made anew in the last time.
+    /// Whether a replica of the shard was rebuilt within the last `within`.
     pub(crate) async fn was_made_anew(&self, place: Place, within: Duration) -> Result<bool> {
         Ok(self.noted(place, within, "was made anew").await? > 0)
     }
 
-    /// How often something was noted of a shard in the last time.
+    /// Counts the shard's journal entries of the last `within` that contain `what`.
     pub(crate) async fn noted(&self, place: Place, within: Duration, what: &str) -> Result<usize> {
         let catalog = self.cluster.catalog().await?;
         let since = SystemTime::now().duration_since(UNIX_EPOCH)?.saturating_sub(within).as_secs();
@@ -236,13 +237,13 @@ impl World {
         Ok(lines.join("\n"))
     }
 
-    /// Everything acknowledged is there, nothing else but what may be, and the replicas are equal.
+    /// Checks for lost or unexpected rows, and that the replicas are identical.
     pub(crate) async fn check(&self, seen: &Seen) -> Result<()> {
         witness::check(&self.options(), seen).await?;
         wait::until("replicas have what primaries have", HEALTHY, || self.equal()).await
     }
 
-    /// All servers of each shard have the same rows.
+    /// Checks that all servers of each shard have the same rows.
     pub(crate) async fn equal(&self) -> Result<()> {
         for shard in ["s1", "s2"] {
             let mut sums = BTreeSet::new();

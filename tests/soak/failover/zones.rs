@@ -1,4 +1,4 @@
-//! Half of all servers at once: a zone is lost with the primaries, and one without them.
+//! Tests the loss of a zone (half of all servers), with and without the primaries in it.
 
 use crate::failover::{BACK, faults::signal, world::World};
 use anyhow::{Context, Result, ensure};
@@ -22,7 +22,7 @@ async fn zone(world: &World, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until only replicas in the other zone acknowledge what primaries write.
+/// Waits until only replicas in the other zone acknowledge the primaries' writes.
 async fn settled(world: &World) -> Result<()> {
     wait::until("the other zone acknowledges", SETTLED, || async {
         let catalog = world.cluster.catalog().await?;
@@ -37,7 +37,7 @@ async fn settled(world: &World) -> Result<()> {
     .await
 }
 
-/// Stops all servers of a zone at once, waits for writes to go on, and lets them run again.
+/// Pauses all servers of a zone at once, waits for writes to recover, and resumes them.
 async fn lose(world: &World, clients: &Clients, servers: &[&str]) -> Result<Vec<Duration>> {
     let mut processes = Vec::new();
     for shard in ["s1", "s2"] {

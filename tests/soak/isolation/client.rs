@@ -1,4 +1,4 @@
-//! One client: transactions one after the other, on a session that is made anew when it is lost.
+//! A client that runs transactions one at a time and reconnects when its session is lost.
 
 use crate::isolation::{
     history::{History, Operation, Outcome},
@@ -11,16 +11,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a proxy may be away.
+/// Timeout for a proxy to become available again.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two attempts to log in.
+/// Pause between login attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The error of a COMMIT whose outcome is not known yet.
+/// The error for a COMMIT whose outcome is not yet known.
 const OUTCOME_UNKNOWN: u16 = 1180;
 
 pub(crate) struct Client {
     options: OptsBuilder,
-    /// The isolation level, and that of reads.
+    /// The isolation level and the read consistency level.
     levels: (&'static str, &'static str),
     history: Arc<History>,
     random: Random,
@@ -36,7 +36,7 @@ impl Client {
         Self { options, levels, history, random }
     }
 
-    /// Until there have been enough transactions.
+    /// Runs transactions until the history has enough.
     pub(crate) async fn run(mut self, number: u64) -> Result<()> {
         let mut session = self.log_in().await.with_context(|| format!("client {number}"))?;
         let mut process = self.history.process();
@@ -78,7 +78,7 @@ impl Client {
     }
 }
 
-/// Runs one; whether the session is to be made anew.
+/// Runs one transaction. Also returns whether the client must reconnect.
 async fn transaction(session: &mut Conn, operations: &[Operation]) -> (Outcome, bool) {
     let lists = match body(session, operations).await {
         Ok(lists) => lists,

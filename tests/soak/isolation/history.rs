@@ -1,4 +1,4 @@
-//! The history of a run, in the lines that checkers of this kind read.
+//! Records a run's transaction history in the line format that isolation checkers read.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -7,32 +7,32 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Transactions that use the same keys, more or less.
+/// Approximate number of transactions that share one set of keys.
 const KEYS_LAST: u64 = 60;
-/// Keys in use at a time.
+/// Number of keys in use at a time.
 const KEYS: u64 = 9;
 
-/// What a transaction does, in order.
+/// One step of a transaction.
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
     /// Reads a list.
     Read(u64),
-    /// Appends a value that nobody else appends to this list.
+    /// Appends a value that is unique within this list.
     Append(u64, u64),
 }
 
 /// How a transaction ended.
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
-    /// With OK, and these lists for the reads.
+    /// Committed, with the lists that the reads returned.
     Committed(Vec<Vec<u64>>),
-    /// With an error that says that nothing of it remains.
+    /// Failed with an error that guarantees a rollback.
     Refused,
-    /// Nobody has said.
+    /// The outcome was not reported.
     Unknown,
 }
 
-/// How many ended how.
+/// Number of transactions by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
     pub(crate) committed: u64,
@@ -40,7 +40,7 @@ pub(crate) struct Counts {
     pub(crate) unknown: u64,
 }
 
-/// All that has happened.
+/// The recorded history of a run.
 pub(crate) struct History {
     wanted: u64,
     state: Mutex<State>,
@@ -52,7 +52,7 @@ struct State {
     lines: Vec<String>,
     appended: HashMap<u64, u64>,
     counts: Counts,
-    /// Processes whose last transaction nobody has told the end of are not used again.
+    /// Process ids issued; an id is retired after a transaction with an unknown outcome.
     processes: u64,
 }
 
@@ -69,20 +69,20 @@ impl History {
         self.wanted
     }
 
-    /// How many have begun.
+    /// Returns the number of transactions started.
     pub(crate) fn begun(&self) -> u64 {
         self.state().begun
     }
 
-    /// A number for a process that begins.
+    /// Allocates a process id.
     pub(crate) fn process(&self) -> u64 {
         let mut state = self.state();
         state.processes += 1;
         state.processes
     }
 
-    /// The next transaction; None when there have been enough. `choose` gives a number below
-    /// its argument.
+    /// Generates the next transaction, or `None` when there have been enough. `choose` returns a
+    /// number below its argument.
     pub(crate) fn begin(
         &self,
         process: u64,
@@ -110,7 +110,7 @@ impl History {
         Some(operations)
     }
 
-    /// The end of a transaction.
+    /// Records the end of a transaction.
     pub(crate) fn end(&self, process: u64, operations: &[Operation], outcome: Outcome) {
         let mut state = self.state();
         let begun = || operations.iter().map(Operation::begun).collect();
@@ -135,11 +135,11 @@ impl History {
         }
     }
 
-    /// Tells what became of the transactions that nobody had told the end of, by what is there when
-    /// nothing is undecided any more: the values of each list.
+    /// Resolves unknown outcomes from `lists`, the contents of each list once no transaction is in
+    /// doubt.
     ///
     /// # Errors
-    /// A part of one is there.
+    /// A transaction is only partly applied.
     pub(crate) fn resolve(&self, lists: &HashMap<u64, HashSet<u64>>) -> Result<()> {
         let mut state = self.state();
         for number in 0..state.lines.len() {

@@ -1,8 +1,8 @@
-//! What transactions over several shards let each other see: lists on three shards are read and
-//! appended to through two proxies, and a checker looks in the history for what each level must
-//! not show.
+//! Isolation test for distributed transactions: clients read and append to lists on three shards
+//! through two proxies, and a checker searches the history for the anomalies that each level
+//! forbids.
 //!
-//! `SHARDLINE_ISOLATION_TRANSACTIONS=20000` runs so many instead of 600 (nightly).
+//! `SHARDLINE_ISOLATION_TRANSACTIONS=20000` runs that many transactions instead of 600 (nightly).
 
 use adya::{Opts, Report, Valid, Workload, check};
 use anyhow::{Context, Result, ensure};
@@ -24,34 +24,32 @@ use std::{
 mod client;
 mod history;
 
-/// Transactions of one run, if nothing else is said.
+/// Default number of transactions in a run.
 const TRANSACTIONS: u64 = 600;
-/// Clients at once, on both proxies.
+/// Number of concurrent clients, over both proxies.
 const CLIENTS: u64 = 6;
-/// Transactions between two faults.
+/// Number of transactions between faults.
 const CALM: u64 = 80;
-/// How often it is looked how many there have been.
+/// Interval at which the transaction count is polled.
 const LOOK: Duration = Duration::from_millis(50);
 /// How long a shard is frozen, in milliseconds.
 const FROZEN_MS: std::ops::Range<u64> = 500..2_500;
 
-/// What is run, and what it must not show.
+/// An isolation configuration and the anomalies it forbids.
 struct Level {
     isolation: &'static str,
     /// `shardline_read_consistency`.
     reads: &'static str,
     /// The weakest model that the history must satisfy.
     model: &'static str,
-    /// What else it must not show.
+    /// Additional forbidden anomalies.
     never: &'static [&'static str],
 }
 
-/// Everything at once.
 const SERIALIZABLE: Level =
     Level { isolation: "SERIALIZABLE", reads: "local", model: "serializable", never: &[] };
-/// Between shards a reader may see one part of a transaction before another, and what is taken
-/// back a moment later; but no order of writes goes in a circle, and no write stands on what was
-/// taken back.
+/// A reader may see part of a distributed transaction, or data that is later compensated. There are
+/// no write cycles, and no write builds on compensated data.
 const REPEATABLE_READ: Level = Level {
     isolation: "REPEATABLE READ",
     reads: "local",
@@ -59,8 +57,8 @@ const REPEATABLE_READ: Level = Level {
     never: &["G1b", "G1c", "dirty-update"],
 };
 
-/// Each transaction reads from one moment, and nothing that is taken back; what it writes stands on
-/// newer rows, as on one server.
+/// Each transaction reads a consistent snapshot without data that is later compensated. Its writes
+/// apply to the latest rows, as on a single server.
 const STRICT: Level = Level {
     isolation: "REPEATABLE READ",
     reads: "strict",
@@ -102,7 +100,7 @@ fn a_circle_is_found() -> Result<()> {
     Ok(())
 }
 
-/// What the checker says of a history.
+/// Runs the checker on a history.
 fn judge(history: &History, level: &Level) -> Result<Report> {
     let checked = adya::History::from_json(&history.text());
     let checked = checked.map_err(|error| anyhow::anyhow!("{error}"))?;
@@ -164,7 +162,7 @@ async fn run(level: &Level, seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// All lists, when no transaction is undecided any more.
+/// Reads all lists once no transaction is in doubt.
 async fn at_the_end(cluster: &Cluster) -> Result<HashMap<u64, HashSet<u64>>> {
     for server in &cluster.shards {
         wait::until("nothing is undecided", Duration::from_secs(30), || async {
@@ -184,7 +182,7 @@ async fn at_the_end(cluster: &Cluster) -> Result<HashMap<u64, HashSet<u64>>> {
     Ok(lists)
 }
 
-/// Kills a proxy, or freezes a shard, now and then until the clients have ended.
+/// Periodically kills a proxy or pauses a shard until the clients finish.
 async fn fail_things(
     cluster: &mut Cluster,
     history: &History,

@@ -1,4 +1,4 @@
-//! Whole tables are spread anew, there and back and for good, under clients that check every answer.
+//! Reshards tables, rolls back and reshards permanently, while clients verify every result.
 
 use crate::redistribution::{
     client::{Clients, Weather},
@@ -8,8 +8,8 @@ use crate::redistribution::{
 use anyhow::Result;
 use std::time::Instant;
 
-/// Other keys, other functions and other kinds, each from the one before. No key is that of rows of several
-/// clients: transactions over shards lock keys, and would be in each other's way.
+/// Sharding clauses, applied in sequence. No shard key value is shared between clients, because
+/// distributed transactions lock keys and would conflict.
 const CLAUSES: [&str; 4] = [
     "SHARD BY HASH (k, id)",
     "SHARD BY RANGE (k) (VALUES LESS THAN (20) ON s2, VALUES LESS THAN (70) ON s3, VALUES LESS THAN (MAXVALUE) ON s1)",

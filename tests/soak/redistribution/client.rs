@@ -1,6 +1,6 @@
-//! Clients that know what every answer must be: each writes rows of its own alone, and keeps a copy of
-//! them. Where servers and proxies fail, a write may end unknown; then the rows tell, and they must all
-//! be as before or all as after.
+//! Clients that verify every result: each writes only its own rows and keeps a copy of them. Under
+//! faults a write's outcome may be unknown; the client then reads the rows, which must all have
+//! their old values or all their new ones.
 
 use crate::redistribution::world::{BALANCE, IDS, KEYS};
 use anyhow::{Context, Result, bail, ensure};
@@ -13,42 +13,41 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// How many there are.
 const CLIENTS: u32 = 6;
-/// How long it may take until a write that ended unknown is decided.
+/// Timeout for a write with an unknown outcome to be resolved.
 const DECIDED: Duration = Duration::from_secs(40);
 /// A statement that takes longer is stuck.
 const STUCK: Duration = Duration::from_secs(60);
 
-/// Whose rows of a key are.
+/// Returns the client that owns the rows of a key.
 pub(crate) fn owner(k: u32) -> u32 {
     k % CLIENTS
 }
 
-/// What may go wrong.
+/// Which failures the clients tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Weather {
-    /// Nothing.
+    /// No statement may fail.
     Calm,
-    /// Anything but a wrong answer.
+    /// Statements may fail, but no result may be wrong.
     Rough,
 }
 
-/// What all clients saw.
+/// Combined statistics of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) statements: u64,
-    /// Transactions that were done again since they had a snapshot of the new owner from before: the one
-    /// case in which a client sees something of a move.
+    /// Transactions retried because their snapshot of the new owner predates the cutover. This is
+    /// the only case in which a client notices a move.
     pub(crate) too_old: u64,
-    /// Statements that failed in rough weather.
+    /// Statements that failed under `Weather::Rough`.
     pub(crate) failed: u64,
-    /// Microseconds of the operations, ascending once all are in.
+    /// Operation latencies in microseconds, sorted once all are collected.
     pub(crate) took_us: Vec<u64>,
 }
 
 impl Seen {
-    /// A line for people.
+    /// Formats a one-line summary.
     pub(crate) fn text(&self) -> String {
         let at = |share: f64| {
             let last = self.took_us.len().saturating_sub(1);
@@ -68,7 +67,6 @@ impl Seen {
     }
 }
 
-/// All clients.
 pub(crate) struct Clients {
     stop: Shutdown,
     running: Vec<JoinHandle<Result<Seen>>>,
@@ -90,7 +88,7 @@ impl Clients {
         Self { stop, running }
     }
 
-    /// Whether one has ended, which is by an error.
+    /// Whether a client has exited, which happens only on an error.
     pub(crate) fn ended(&self) -> bool {
         self.running.iter().any(JoinHandle::is_finished)
     }
@@ -112,15 +110,15 @@ impl Clients {
 
 /// A row's key.
 type RowKey = (u32, u32);
-/// Its balance and v.
+/// A row's `balance` and `v`.
 type Values = (i64, u64);
 
-/// What a write changes.
+/// The changes of one write.
 #[derive(Clone, Debug, Default)]
 struct Write {
-    /// Rows: balance and v before and after.
+    /// Each row's values before and after.
     rows: BTreeMap<RowKey, (Values, Values)>,
-    /// An entry that comes or goes.
+    /// An entry that is inserted or deleted.
     entry: Option<(RowKey, bool)>,
 }
 
@@ -160,7 +158,7 @@ impl Client {
         Ok(self.seen)
     }
 
-    /// A connection to this client's proxy, or in rough weather to one that is there.
+    /// Connects to this client's proxy or, under `Weather::Rough`, to any that is up.
     async fn connect(&self) -> Result<Conn> {
         let began = Instant::now();
         let mut at = self.number as usize;
@@ -180,7 +178,7 @@ impl Client {
         }
     }
 
-    /// A key of this client.
+    /// Picks one of this client's keys.
     fn pick(&self, salt: u64) -> RowKey {
         let mut mixed = (self.round + salt * 1_000_003).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed ^= mixed >> 29;
@@ -234,7 +232,7 @@ impl Client {
         write.rows.insert(key, (before, (before.0 + amount, before.1 + 1)));
     }
 
-    /// A read, until it is answered.
+    /// Retries a read until it succeeds.
     async fn read(&mut self, connection: &mut Conn, read: Read) -> Result<()> {
         let began = Instant::now();
         loop {
@@ -251,7 +249,7 @@ impl Client {
         }
     }
 
-    /// A statement has failed, which only rough weather excuses.
+    /// Reconnects after a failed statement, which only `Weather::Rough` tolerates.
     async fn bear(
         &mut self,
         connection: &mut Conn,
@@ -267,7 +265,7 @@ impl Client {
         Ok(())
     }
 
-    /// A write, until it is there.
+    /// Retries a write until it is applied.
     async fn write(&mut self, connection: &mut Conn, write: Write) -> Result<()> {
         let began = Instant::now();
         loop {
@@ -358,7 +356,7 @@ impl Client {
         Ok(())
     }
 
-    /// What became of a write that ended unknown; it is all there, or nothing of it is.
+    /// Determines whether a write with an unknown outcome was applied. It must be atomic.
     async fn is_there(&mut self, connection: &mut Conn, write: &Write) -> Result<bool> {
         let began = Instant::now();
         loop {
@@ -412,14 +410,14 @@ impl Client {
         })
     }
 
-    /// Every row of this client, at the end.
+    /// Verifies all rows of this client at the end of the run.
     async fn all(&mut self, connection: &mut Conn) -> Result<()> {
         self.read(connection, Read::All).await?;
         self.read(connection, Read::Sums).await
     }
 }
 
-/// An answer that nothing excuses.
+/// A wrong result, which is never tolerated.
 #[derive(Debug)]
 struct Wrong(String);
 
@@ -431,7 +429,6 @@ impl std::fmt::Display for Wrong {
 
 impl std::error::Error for Wrong {}
 
-/// What is read.
 #[derive(Clone, Copy, Debug)]
 enum Read {
     Row(RowKey),

@@ -1,7 +1,7 @@
-//! Everything fails, at every named point of a move: the driver dies or its step fails there, or while it
-//! stands there the metadata leader, the source or the target is killed. The move is done in the end, and
-//! nothing is lost or doubled. Which failure comes at which point goes round; all of them nightly. Tables that are
-//! spread anew go through the same steps, and every other point of them.
+//! Injects faults at every fault point of a move: the job driver crashes, its step fails, or the
+//! metadata leader, source or target is killed while the driver is paused there. The move must
+//! finish with no row lost or duplicated. Fault types rotate over the points; the nightly run tries
+//! every combination. Resharding uses the same steps and is tested at every second point.
 
 use crate::redistribution::{
     client::{Clients, Weather},
@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The points that every move comes to, there and to its end.
+/// The fault points that every move passes, from start to finish.
 const POINTS: [&str; 18] = [
     "job.adopted",
     "move.prepared",
@@ -40,32 +40,32 @@ const POINTS: [&str; 18] = [
     "move.forgotten",
 ];
 
-/// What fails.
+/// The component that fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Failure {
-    /// The driver's process.
+    /// The job driver's process.
     Driver,
-    /// The step.
+    /// The current step, which returns an error.
     Step,
     /// The metadata leader.
     Leader,
-    /// The server that units come from.
+    /// The source shard's server.
     Source,
-    /// The server that they go to.
+    /// The target shard's server.
     Target,
 }
 
 const FAILURES: [Failure; 5] =
     [Failure::Driver, Failure::Step, Failure::Leader, Failure::Source, Failure::Target];
 
-/// How long the driver stands at a point while something else is killed.
+/// How long the driver pauses at a point while another process is killed.
 const STANDS_MS: u64 = 1_500;
-/// How long what was killed stays away.
+/// How long a killed process stays down.
 const AWAY: Duration = Duration::from_millis(600);
 /// A run that takes longer is stuck.
 const RUN_MAX: Duration = Duration::from_secs(300);
 
-/// What is tried: of every so many points one, with failures that go round from `first` on, or all at all.
+/// Selects one in `every` points, with failures rotating from `first`, or all combinations.
 fn runs(first: usize, every: usize) -> Vec<(&'static str, Failure)> {
     let wanted = std::env::var("SHARDLINE_MOVES_FAULTS").unwrap_or_default();
     let (all, every) =
@@ -82,17 +82,17 @@ fn runs(first: usize, every: usize) -> Vec<(&'static str, Failure)> {
     runs
 }
 
-/// What the driver is at when something fails.
+/// The job that runs while the fault is injected.
 #[derive(Clone, Copy, Debug)]
 enum Work {
-    /// Units go from shard to shard.
+    /// Units move between shards.
     Units,
-    /// A table is spread anew.
+    /// A table is resharded.
     Table,
 }
 
 impl Work {
-    /// Its job of a number: there and back in turns.
+    /// Starts the job of run `number`; runs alternate in direction.
     async fn begin(self, world: &World, number: usize) -> Result<JobId> {
         let (there, part) = (number.is_multiple_of(2), Kind::Hash.part());
         match self {
@@ -182,12 +182,12 @@ impl Run {
         Ok(())
     }
 
-    /// The places of a shard that rows come from and of one that they go to.
+    /// Returns the indexes of a source shard and a target shard.
     fn ends(&self) -> (usize, usize) {
         if self.number.is_multiple_of(2) { (0, 2) } else { (2, 0) }
     }
 
-    /// Whether a driver has come to the point.
+    /// Whether a driver has reached the fault point.
     fn met(&self, cluster: &Cluster, before: &[usize]) -> bool {
         cluster.proxies.iter().zip(before).any(|(proxy, before)| {
             let text = proxy.process.log_text();
@@ -196,7 +196,7 @@ impl Run {
         })
     }
 
-    /// What fails, once; and what keeps the proxies running. It never ends.
+    /// Injects the fault once and keeps restarting crashed proxies. Runs forever.
     async fn trouble(&self, cluster: &mut Cluster, before: &[usize]) -> Result<()> {
         let mut done = false;
         loop {

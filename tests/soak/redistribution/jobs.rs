@@ -1,4 +1,4 @@
-//! Jobs as people have them: begun, wished something of, waited for.
+//! Controls jobs as an operator would: starts them, sets their desired state and waits.
 
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::prelude::Queryable;
@@ -14,19 +14,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Long enough for a machine under load.
+/// Timeout, generous enough for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(300);
 
 /// The jobs of a cluster.
 #[derive(Clone)]
 pub(crate) struct Jobs {
     pub(crate) meta: Arc<MetaClient>,
-    /// Whether a job that has failed is tried again, as a person would.
+    /// Whether a failed job is retried, as an operator would do.
     pub(crate) retry: bool,
 }
 
 impl Jobs {
-    /// A job that goes on until everything has changed its owner.
+    /// Starts a job that runs through the cutover of all its moves.
     pub(crate) async fn begin(&self, moves: Vec<NewMove>) -> Result<JobId> {
         self.begin_until(moves, Wish::GoOn(Until::Moved)).await
     }
@@ -59,7 +59,7 @@ impl Jobs {
         bail!("the job changes all the time")
     }
 
-    /// A job that has failed goes on as it is wished.
+    /// Resumes a failed job toward its desired state.
     pub(crate) async fn try_again(&self, id: JobId) -> Result<()> {
         let job = self.meta.catalog().jobs.get(&id).cloned().context("the job")?;
         let state = JobState { phase: JobPhase::Planned, owner: None, ..job.state.clone() };
@@ -68,7 +68,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Waits for a phase; how long it took.
+    /// Waits for a phase and returns the time taken.
     pub(crate) async fn reaches(&self, id: JobId, phase: JobPhase) -> Result<Duration> {
         let began = Instant::now();
         loop {
@@ -86,7 +86,7 @@ impl Jobs {
         }
     }
 
-    /// A job that spreads a table anew.
+    /// Starts a resharding job.
     pub(crate) async fn alter(
         &self,
         cluster: &Cluster,
@@ -104,7 +104,7 @@ impl Jobs {
         wait::until("the job is heard of", LIMIT, made).await
     }
 
-    /// There, and back where it was.
+    /// Runs a job through its cutover, then rolls it back.
     pub(crate) async fn there_and_back(&self, job: JobId) -> Result<()> {
         let there = self.reaches(job, JobPhase::Watching).await?;
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -114,7 +114,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// There for good.
+    /// Runs a job through its cutover, then finishes it.
     pub(crate) async fn for_good(&self, job: JobId) -> Result<()> {
         let there = self.reaches(job, JobPhase::Watching).await?;
         self.wish(job, Wish::Finish).await?;

@@ -1,10 +1,10 @@
-//! Units change their shard while clients that check every answer go on: for hash, range and list,
-//! there, back, there again for good, and a whole shard emptied; with nothing failing, and with
-//! everything failing at every named point.
+//! Moves units between shards while clients verify every result. For hash, range and list
+//! placements it moves, rolls back, moves permanently and drains a whole shard, both without faults
+//! and with faults at every fault point.
 //!
-//! - `SHARDLINE_MOVES_SECONDS=600` goes there and back for so long, instead of once (nightly).
-//! - `SHARDLINE_MOVES_FAULTS=all` has every kind of failure at every point, instead of one (nightly);
-//!   `few` has one failure at each of two points.
+//! - `SHARDLINE_MOVES_SECONDS=600` repeats the move and rollback for that long (nightly).
+//! - `SHARDLINE_MOVES_FAULTS=all` injects every failure type at every point instead of one
+//!   (nightly); `few` injects one failure at each of two points.
 
 mod anew;
 mod client;

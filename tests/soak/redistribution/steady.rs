@@ -1,4 +1,4 @@
-//! Nothing fails: no statement either, no answer is wrong, and nobody waits for long.
+//! Moves without faults: no statement may fail, return a wrong result or wait for long.
 
 use crate::redistribution::{
     client::{Clients, Weather},
@@ -13,15 +13,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What the longest statement may take: a bound for a machine under any load. What is asked for is a
-/// second, and what is seen is in the output.
+/// Maximum statement latency in microseconds, generous enough for a loaded machine. The target is 1
+/// s; the test prints the observed value.
 const LONGEST_US: u64 = 4_000_000;
 
 pub(crate) fn config() -> ClusterConfig {
     ClusterConfig { meta: 1, ..ClusterConfig::default() }
 }
 
-/// How long to go there and back, if longer than once.
+/// Returns how long to repeat the move and rollback; `None` means once.
 pub(crate) fn nightly() -> Option<Duration> {
     let seconds = std::env::var("SHARDLINE_MOVES_SECONDS").ok()?.parse().ok()?;
     Some(Duration::from_secs(seconds))
@@ -36,7 +36,7 @@ async fn nobody_notices(kind: Kind) -> Result<()> {
     Ok(())
 }
 
-/// Nothing failed, nobody waited for long, and each row is where it belongs; the accounts of each shard.
+/// Checks errors, latency and row placement. Returns each shard's number of accounts.
 pub(crate) async fn noticed_nothing(
     world: &World,
     what: &str,
@@ -111,7 +111,7 @@ async fn a_job_is_paused_goes_on_and_is_cancelled() -> Result<()> {
     Ok(())
 }
 
-/// What the others are held against: the same clients while nothing moves.
+/// Baseline: the same clients with no move in progress.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clients_alone() -> Result<()> {
     for kind in [Kind::Hash, Kind::Range] {

@@ -1,4 +1,4 @@
-//! What stops a job, and what it says then: each message names what to do, and that is done here.
+//! Tests conditions that stop a job. Each error message names a remedy, which the test applies.
 
 use crate::redistribution::world::{KEYS, Kind, World};
 use anyhow::{Context, Result, ensure};
@@ -17,7 +17,7 @@ async fn start() -> Result<World> {
         .await
 }
 
-/// Why a job has failed.
+/// Returns a failed job's error message.
 async fn failure(world: &World, job: JobId) -> Result<String> {
     wait::until("the job fails", PATIENCE, async || {
         let catalog = world.jobs.meta.catalog();
@@ -28,7 +28,7 @@ async fn failure(world: &World, job: JobId) -> Result<String> {
     .await
 }
 
-/// What the message asks for: cancelled, and started again, which succeeds.
+/// Applies the suggested remedy: cancels the job and starts it again, which must succeed.
 async fn cancel_and_start_again(world: &World, job: JobId) -> Result<()> {
     world.jobs.wish(job, Wish::Cancel).await?;
     world.jobs.try_again(job).await?;
@@ -91,8 +91,8 @@ async fn a_purged_log_is_told() -> Result<()> {
     cancel_and_start_again(&world, job).await
 }
 
-/// A job waits while the receiving server has no room, says so, and goes on by itself once there is some. All
-/// of a server's tables are in one file here that cannot grow: InnoDB says then what it says of a full disk.
+/// A job reports that the target's disk is full, waits, and resumes when there is space. A
+/// tablespace that cannot grow makes InnoDB return the same error as for a full disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_waited_for() -> Result<()> {
     let options = [

@@ -1,4 +1,4 @@
-//! The cluster, its tables, and what the units are that move.
+//! The redistribution test fixture: the cluster, its tables and the units that move.
 
 use crate::redistribution::jobs::Jobs;
 use anyhow::{Context, Result, bail, ensure};
@@ -15,14 +15,14 @@ use shardline_model::{
 use shardline_tests::{Cluster, ClusterConfig, rows, sql};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Values of the shard key.
+/// Number of distinct shard key values.
 pub(crate) const KEYS: u32 = 90;
-/// Rows of each.
+/// Number of rows for each shard key value.
 pub(crate) const IDS: u32 = 8;
-/// What each row's balance is at first.
+/// Initial balance of each row.
 pub(crate) const BALANCE: i64 = 1_000;
 
-/// How the tables are spread.
+/// The placement type of the tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Hash,
@@ -53,7 +53,7 @@ impl Kind {
         }
     }
 
-    /// A part of the first and a part of the second shard's units go to the third.
+    /// Returns moves of some units of the first and second shards to the third.
     pub(crate) fn part(self) -> [(u32, u32, Units); 2] {
         let interval =
             |start, end| Units::Interval { start: Some(key(start)), end: Some(key(end)) };
@@ -122,14 +122,14 @@ impl World {
         table.group(&catalog).cloned().context("its group")
     }
 
-    /// The moves of a part, back where it was.
+    /// Builds the moves that reverse `part`.
     pub(crate) fn moves_back(&self, part: &[(u32, u32, Units)]) -> Result<Vec<NewMove>> {
         let back: Vec<_> =
             part.iter().map(|(from, to, units)| (*to, *from, units.clone())).collect();
         self.moves(&back)
     }
 
-    /// The moves of a part.
+    /// Builds the moves for `part`.
     pub(crate) fn moves(&self, part: &[(u32, u32, Units)]) -> Result<Vec<NewMove>> {
         let group = self.group()?.id;
         let new = |(from, to, units): &(u32, u32, Units)| NewMove {
@@ -141,7 +141,7 @@ impl World {
         Ok(part.iter().map(new).collect())
     }
 
-    /// Everything that a shard owns, half of it to each of the others.
+    /// Builds moves that drain a shard, half to each of the other two.
     pub(crate) fn emptied(&self, shard: u32, others: [u32; 2]) -> Result<Vec<NewMove>> {
         let mut parts = Vec::new();
         match &self.group()?.placement {
@@ -181,7 +181,7 @@ impl World {
         self.moves(&parts)
     }
 
-    /// Each row is on its owner and nowhere else, and what the proxies count is what is there.
+    /// Checks that each row is only on its owner and that the proxies' counts agree.
     pub(crate) async fn check(&self) -> Result<BTreeMap<String, u64>> {
         let catalog = self.jobs.meta.catalog();
         let mut shards = BTreeMap::new();

@@ -1,8 +1,9 @@
-//! The rows of each table, as texts of values. A row is a function of its key, so that orders and their line items agree.
+//! Generates TPC-H rows as SQL value lists. A row is a function of its key, so orders and their
+//! line items agree.
 
 use crate::random::Random;
 
-/// How many rows there are; each part has four suppliers, and an order one to seven line items.
+/// Row counts. Each part has 4 suppliers and each order has 1 to 7 line items.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Counts {
     pub(super) suppliers: i64,
@@ -11,7 +12,7 @@ pub(super) struct Counts {
     pub(super) orders: i64,
 }
 
-/// `scale`: 1 is a gigabyte.
+/// Returns the row counts for a scale factor; 1 is 1 GB.
 pub(super) fn counts(scale: f64) -> Counts {
     let of = |one: f64| ((one * scale) as i64).max(5);
     Counts {
@@ -23,7 +24,7 @@ pub(super) fn counts(scale: f64) -> Counts {
 }
 
 const REGIONS: [&str; 5] = ["AFRICA", "AMERICA", "ASIA", "EUROPE", "MIDDLE EAST"];
-/// With their regions.
+/// Nations with the indexes of their regions.
 const NATIONS: [(&str, usize); 25] = [
     ("ALGERIA", 0),
     ("ARGENTINA", 1),
@@ -77,12 +78,12 @@ const PRIORITIES: [&str; 5] = ["1-URGENT", "2-HIGH", "3-MEDIUM", "4-NOT SPECIFIE
 const INSTRUCTIONS: [&str; 4] = ["DELIVER IN PERSON", "COLLECT COD", "NONE", "TAKE BACK RETURN"];
 const MODES: [&str; 7] = ["REG AIR", "AIR", "RAIL", "SHIP", "TRUCK", "MAIL", "FOB"];
 
-/// Days since 1970 of the first order, of the last one, and of the day on which the data was seen.
+/// The first order date, the last order date and the current date, in days since 1970.
 const FIRST_ORDER: i64 = 8_035;
 const LAST_ORDER: i64 = 10_440;
 const TODAY: i64 = 9_298;
 
-/// The rows of a table in the order of their keys.
+/// Returns a table's rows in key order.
 pub(super) fn of(table: &str, scale: f64) -> Box<dyn Iterator<Item = String>> {
     let counts = counts(scale);
     match table {
@@ -154,7 +155,7 @@ fn part(key: i64) -> String {
     )
 }
 
-/// The suppliers of a part, all different.
+/// Returns one of a part's suppliers, which are all distinct.
 fn supplier_of(part: i64, which: i64, counts: &Counts) -> i64 {
     (part + which * (counts.suppliers / 4).max(1)) % counts.suppliers + 1
 }
@@ -205,11 +206,11 @@ fn order(key: i64, counts: &Counts) -> String {
     )
 }
 
-/// What line items say of their order.
+/// The columns of an order that derive from its line items.
 struct Order {
     day: i64,
     status: char,
-    /// Cents.
+    /// Total price, in cents.
     total: i64,
 }
 
@@ -252,7 +253,7 @@ fn lines(order: i64, counts: &Counts) -> (Order, Vec<String>) {
     (Order { day, status, total }, rows)
 }
 
-/// `YYYY-MM-DD` of so many days since 1970, for the years between 1970 and 2099.
+/// Formats days since 1970 as `YYYY-MM-DD`; valid for the years 1970 to 2099.
 fn date(day: i64) -> String {
     let (mut year, mut rest) = (1970, day);
     let days = |year: i64| if year % 4 == 0 { 366 } else { 365 };

@@ -1,4 +1,4 @@
-//! Users, sessions, tokens and links: how one gets in, and how one does not any more.
+//! Tests how API access is granted and revoked: users, sessions, tokens and login links.
 
 use super::http::{Answer, Caller};
 use crate::operations::{ends_with, json as told};
@@ -91,7 +91,7 @@ async fn users_come_and_go() -> Result<()> {
     Ok(())
 }
 
-/// All files below a folder, and the output of the process beside it.
+/// Lists all files below a directory, and the process log next to it.
 fn walk(folder: &std::path::Path) -> Result<Vec<std::path::PathBuf>> {
     let mut found = vec![folder.with_file_name("up.log")];
     let mut folders = vec![folder.to_owned()];

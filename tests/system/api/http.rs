@@ -1,4 +1,4 @@
-//! Requests over HTTP/1.0: one connection each.
+//! A minimal HTTP/1.0 client that uses one connection per request.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -8,7 +8,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// An answer.
+/// An HTTP response.
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) head: String,
@@ -16,12 +16,11 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// The body.
+    /// Parses the body as JSON.
     pub(crate) fn json(&self) -> Result<Value> {
         serde_json::from_str(&self.body).with_context(|| format!("{}\n{}", self.head, self.body))
     }
 
-    /// A header's value.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let pairs = self.head.lines().filter_map(|line| line.split_once(": "));
         pairs
@@ -30,19 +29,19 @@ impl Answer {
             .map(|(_, value)| value)
     }
 
-    /// The secret of the session that it begins.
+    /// Returns the session secret that the response sets as a cookie.
     pub(crate) fn cookie(&self) -> Result<String> {
         let cookie = self.header("set-cookie").context("a cookie")?;
         Ok(cookie.split(';').next().unwrap_or_default().to_owned())
     }
 
-    /// The same when it has a status.
+    /// Returns the response if it has this status, or an error.
     pub(crate) fn with_status(self, status: u16) -> Result<Self> {
         ensure!(self.status == status, "not {status}: {}\n{}", self.head, self.body);
         Ok(self)
     }
 
-    /// The same when it is a problem with a code.
+    /// Returns the response if it is a problem with this status and code, or an error.
     pub(crate) fn with_code(self, status: u16, code: &str) -> Result<Self> {
         let answer = self.with_status(status)?;
         ensure!(answer.json()?["code"] == code, "{}", answer.body);
@@ -55,7 +54,7 @@ impl Answer {
     }
 }
 
-/// One request with these headers and no others but the length.
+/// Sends a request with only these headers and `Content-Length`.
 pub(crate) async fn raw(port: u16, request: &str, headers: &[&str], body: &str) -> Result<Answer> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
     stream.write_all(text(request, headers, body).as_bytes()).await?;
@@ -64,7 +63,7 @@ pub(crate) async fn raw(port: u16, request: &str, headers: &[&str], body: &str) 
     understood(&answer)
 }
 
-/// A request as it is sent.
+/// Formats a request for the wire.
 pub(crate) fn text(request: &str, headers: &[&str], body: &str) -> String {
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let length = body.len();
@@ -73,7 +72,7 @@ pub(crate) fn text(request: &str, headers: &[&str], body: &str) -> String {
     )
 }
 
-/// An answer as it is received.
+/// Parses a raw response.
 pub(crate) fn understood(answer: &[u8]) -> Result<Answer> {
     let answer = String::from_utf8_lossy(answer);
     let (head, body) = answer.split_once("\r\n\r\n").with_context(|| answer.to_string())?;
@@ -81,35 +80,35 @@ pub(crate) fn understood(answer: &[u8]) -> Result<Answer> {
     Ok(Answer { status, head: head.to_owned(), body: body.to_owned() })
 }
 
-/// How somebody calls.
+/// The credentials and headers of an API caller.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Caller {
     headers: Vec<String>,
 }
 
 impl Caller {
-    /// A program with a token.
+    /// A caller with an API token.
     pub(crate) fn token(token: &str) -> Self {
         Self { headers: vec![format!("Authorization: Bearer {token}")] }
     }
 
-    /// Whoever may read the cluster's folder.
+    /// A caller with the credentials stored in the cluster's directory.
     pub(crate) fn local(cluster: &UpCluster) -> Result<Self> {
         Ok(Self::token(std::fs::read_to_string(cluster.dir().join("console.token"))?.trim()))
     }
 
-    /// A browser with a session; without the header that proves that a page of ours asks.
+    /// A browser with a session cookie but without the CSRF header.
     pub(crate) fn session(cookie: &str) -> Self {
         Self { headers: vec![format!("Cookie: {cookie}")] }
     }
 
-    /// The same with another header.
+    /// Adds a header.
     pub(crate) fn with(mut self, header: &str) -> Self {
         self.headers.push(header.to_owned());
         self
     }
 
-    /// One request under `/api/v1`.
+    /// Sends a request to a path under `/api/v1`.
     pub(crate) async fn call(&self, port: u16, request: &str, body: &str) -> Result<Answer> {
         let mut headers: Vec<&str> = self.headers.iter().map(String::as_str).collect();
         headers.extend(["Host: 127.0.0.1", "Content-Type: application/json"]);

@@ -1,4 +1,4 @@
-//! What the API shows of a cluster that is in use: how it is, tables, sessions, statements and what they cost, events.
+//! Tests the API's view of a busy cluster: health, tables, sessions, statement costs and events.
 
 use super::http::{Caller, text};
 use crate::operations::{ends_with, json as told};
@@ -246,7 +246,7 @@ async fn rates_outlive_the_proxy() -> Result<()> {
     Ok(())
 }
 
-/// What an open browser asks for every five seconds.
+/// The endpoints that an open browser polls every 5 s.
 const POLLED: [&str; 9] = [
     "/cluster",
     "/shards",
@@ -259,7 +259,7 @@ const POLLED: [&str; 9] = [
     "/metrics/series?minutes=10080",
 ];
 
-/// `SHARDLINE_POLLS` says how often; 17,280 are a day of one browser.
+/// `SHARDLINE_POLLS` sets the number of polls; 17,280 equal one browser for a day.
 #[tokio::test(flavor = "multi_thread")]
 async fn polling_costs_no_memory() -> Result<()> {
     let polls = std::env::var("SHARDLINE_POLLS").ok().and_then(|text| text.parse().ok());

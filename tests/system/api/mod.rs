@@ -1,5 +1,4 @@
-//! The API as strangers, users and programs meet it: who gets in, what each role may do, what is refused, what
-//! is noted.
+//! Tests the HTTP API: authentication, role permissions, rejected requests and the audit log.
 
 mod access;
 pub(crate) mod http;

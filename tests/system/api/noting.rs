@@ -1,4 +1,4 @@
-//! What is noted of changes; requests that are sent twice; versions that are out of date.
+//! Tests the audit log, idempotent retries of requests, and rejection of stale versions.
 
 use super::http::Caller;
 use crate::operations::{ends_with, json as told};

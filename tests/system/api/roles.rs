@@ -1,4 +1,4 @@
-//! Every operation of the API: a rule that each role is tested against.
+//! Tests every API operation against the permissions of every role.
 
 use super::http::Caller;
 use anyhow::{Context, Result, ensure};
@@ -9,8 +9,8 @@ use shardline_tests::UpCluster;
 
 const PASSWORD: &str = "a password for tests";
 
-/// What a call of something that is not there comes to when one may: none of these operations does
-/// anything to a cluster with what is sent here.
+/// Fills a path's parameters with names of nonexistent objects, so that an authorized call has no
+/// effect on the cluster.
 fn harmless(path: &str) -> String {
     path.replace("{name}", "nobody")
         .replace("{id}", "999999999")

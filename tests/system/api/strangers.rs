@@ -1,11 +1,11 @@
-//! Who is nobody, and what is nonsense: refused, with the headers that browsers heed.
+//! Tests that unauthenticated and malformed requests are rejected, with security headers.
 
 use super::http::{Caller, raw};
 use anyhow::{Result, ensure};
 use shardline_api::{endpoint::Rule, handlers};
 use shardline_tests::UpCluster;
 
-/// A path with something in place of its parts.
+/// Fills a path's parameters with sample values.
 fn filled(path: &str) -> String {
     path.replace("{name}", "s1").replace("{id}", "1").replace("{db}", "d").replace("{table}", "t")
 }

@@ -1,4 +1,4 @@
-//! Beyond the loopback: nothing is listened on without a certificate, and nothing is told without a token.
+//! Tests non-loopback listeners: they require a certificate, and requests require a token.
 
 use super::http::{Answer, text, understood};
 use anyhow::{Context, Result, ensure};

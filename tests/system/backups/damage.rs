@@ -1,5 +1,5 @@
-//! Backups are checked: by their bytes, and by a restore into a cluster that is made for it. What is damaged is found
-//! and never restored; what was broken off is no backup.
+//! Tests backup verification by checksum and by test restore into a temporary cluster. A damaged
+//! backup is detected and never restored; an interrupted one does not count as a backup.
 
 use super::{LIMIT_S, back_up};
 use crate::operations::{ends_with, json};
@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
-/// How long a state may take to come.
+/// Timeout for waits.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// The largest file with rows.
+/// Returns the largest data file.
 fn largest(folder: &Path) -> Result<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {

@@ -1,5 +1,5 @@
-//! Backups and restores on clusters as `shardline up` makes them: one moment while money moves between shards, other
-//! numbers of shards, damaged files, and what is not to be replaced.
+//! Tests backup and restore on `shardline up` clusters: consistency under cross-shard transfers,
+//! different shard counts, damaged files, and overwrite protection.
 
 mod damage;
 mod moment;
@@ -13,10 +13,10 @@ use anyhow::{Context, Result};
 use mysql_async::Conn;
 use shardline_tests::{UpCluster, sql};
 
-/// Long enough for a machine under load.
+/// Timeout in seconds, generous enough for a loaded machine.
 const LIMIT_S: &str = "300";
 
-/// Takes a backup of everything; its name.
+/// Takes a full backup and returns its name.
 async fn back_up(cluster: &UpCluster) -> Result<String> {
     let made = json(cluster, &["backup", "create", "--timeout-s", LIMIT_S]).await?;
     Ok(made["id"].as_str().context("a name")?.to_owned())
@@ -28,7 +28,7 @@ async fn restore(from: &UpCluster, id: &str, to: &UpCluster) -> Result<String> {
     ends_with(to, 0, &["restore", "start", id, "--from", &place, "--timeout-s", LIMIT_S]).await
 }
 
-/// All rows of these tables, in the order of their columns.
+/// Returns all rows of these tables, sorted by their columns.
 async fn contents(client: &mut Conn, tables: &[&str]) -> Result<Vec<Vec<Vec<String>>>> {
     sql::run(client, &["SET NAMES utf8mb4, time_zone = '+00:00'"]).await?;
     let mut all = Vec::new();

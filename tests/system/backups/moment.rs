@@ -1,4 +1,4 @@
-//! What a backup holds was there at one moment, on all shards, however many sessions read it.
+//! Tests that a backup is a consistent snapshot of all shards, however many sessions read it.
 
 use super::{LIMIT_S, back_up, restore};
 use crate::{accounts, operations::json};
@@ -15,7 +15,7 @@ use std::{
 
 const ACCOUNTS: u64 = 3_000;
 
-/// Moves money between shards until it is told to stop. What is rolled back is left.
+/// Runs cross-shard transfers until stopped. Rolled-back transfers are not retried.
 pub(super) async fn transfer(
     mut client: Conn,
     first: u64,

@@ -1,4 +1,4 @@
-//! Every kind of table and value, onto fewer and more shards than there were; and what is there is not replaced.
+//! Restores every table and value type onto fewer and more shards, without overwriting data.
 
 use super::{LIMIT_S, back_up, contents, restore};
 use crate::operations::{ends_with, json};
@@ -78,7 +78,7 @@ async fn fill(client: &mut Conn) -> Result<()> {
     Ok(())
 }
 
-/// It is spread as before, and works: new rows get new numbers, and what is unique stays so.
+/// Checks that restored tables keep their sharding, id generation and unique keys.
 async fn lives(target: &UpCluster, client: &mut Conn) -> Result<()> {
     let catalog = target.catalog().await?;
     let kind = |name| catalog.table("shop", name).map(|table| table.kind.clone());
@@ -158,7 +158,7 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     Ok(())
 }
 
-/// Into the source itself: only when it is said twice.
+/// Restoring into the source cluster requires both `--overwrite` and `--yes`.
 async fn refused_twice(source: &UpCluster, id: &str, expected: &[Vec<Vec<String>>]) -> Result<()> {
     let mut client = source.connect().await?;
     let refused = ends_with(source, 5, &["restore", "start", id]).await?;

@@ -1,5 +1,5 @@
-//! Any second comes back out of the archive, with transactions over several shards whole, whatever happened to the
-//! cluster before and afterwards.
+//! Tests point-in-time recovery: any second can be restored from the archive with distributed
+//! transactions atomic, whatever happened to the cluster before or after.
 
 use super::{LIMIT_S, moment, restore};
 use crate::{
@@ -19,10 +19,10 @@ use std::{
 };
 
 const ACCOUNTS: u64 = 3_000;
-/// Long enough for a machine under load.
+/// Timeout, generous enough for a loaded machine.
 const SOON: Duration = Duration::from_secs(120);
 
-/// Waits until the archive has a moment, as the servers write it.
+/// Waits until the archive covers a point in time, given in the servers' format.
 async fn archived(cluster: &UpCluster, client: &mut Conn, moment: &str) -> Result<()> {
     let unix_s = format!("SELECT UNIX_TIMESTAMP(CONVERT_TZ('{moment}', '+00:00', @@time_zone))");
     let wanted: f64 = sql::value(client, &unix_s).await?.parse()?;
@@ -35,7 +35,7 @@ async fn archived(cluster: &UpCluster, client: &mut Conn, moment: &str) -> Resul
     .await
 }
 
-/// The time of the servers, between two statements that a second lies between.
+/// Returns the servers' time, at least 1 s after the previous statement.
 async fn now(client: &mut Conn) -> Result<String> {
     tokio::time::sleep(Duration::from_millis(1_200)).await;
     let now = sql::value(client, "SELECT UTC_TIMESTAMP(3)").await?;
@@ -43,13 +43,13 @@ async fn now(client: &mut Conn) -> Result<String> {
     Ok(now)
 }
 
-/// A new cluster, as the other one was.
+/// Starts a new cluster from the archive, as of the time `at`.
 async fn brought_back(cluster: &UpCluster, at: &str) -> Result<UpCluster> {
     let archive = cluster.dir().join("backups/archive").display().to_string();
     UpCluster::start(&["--archive", &archive, "--at", at], None).await
 }
 
-/// Writes into the archive that a shard was elsewhere at each point, by the number of its last transaction.
+/// Rewrites a shard's GTID sequence number at each archived point with `instead`.
 fn asked_at(cluster: &UpCluster, shard: &str, instead: impl Fn(u64) -> u64) -> Result<()> {
     let folder = cluster.dir().join("backups/archive");
     let mut changed = 0;
@@ -147,7 +147,7 @@ async fn a_cluster_comes_back_as_it_was_at_a_second() -> Result<()> {
     Ok(())
 }
 
-/// The numbers of the last transactions of two shards, when nothing is left there of those over both.
+/// Waits for committed `gtx` rows to be deleted; returns both shards' GTID sequence numbers.
 async fn at_rest(cluster: &UpCluster) -> Result<[u64; 2]> {
     let ask = async |what: &str| {
         let of = async |shard| sql::value(&mut cluster.connect_shard(shard).await?, what).await;
@@ -163,7 +163,7 @@ async fn at_rest(cluster: &UpCluster) -> Result<[u64; 2]> {
     ask(&format!("SELECT SUBSTRING_INDEX(@@{gtid}, '-', -1)")).await
 }
 
-/// One shard was asked before a transaction, the other one when it had forgotten all about it.
+/// One shard is sampled before a transaction, the other after it was cleaned up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_was_forgotten_meanwhile_is_whole() -> Result<()> {
     let mut source = UpCluster::start(&["--shards", "2"], None).await?;

@@ -1,11 +1,11 @@
-//! A schedule takes its first backup at once, and checks it.
+//! Tests that a new schedule takes and verifies its first backup immediately.
 
 use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql, wait};
 use std::time::Duration;
 
-/// The keeper looks every 15 seconds; then the backup and its check take their time.
+/// Timeout for the scheduler's 15 s interval, the backup and its verification.
 const TAKEN: Duration = Duration::from_secs(240);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

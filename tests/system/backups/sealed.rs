@@ -1,4 +1,4 @@
-//! Backups that are encrypted for a key: whoever takes them needs none, whoever reads them does.
+//! Tests encrypted backups: taking one needs no private key, but reading one does.
 
 use super::LIMIT_S;
 use crate::operations::{ends_with, json};

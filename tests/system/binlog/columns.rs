@@ -1,14 +1,14 @@
-//! A column of every type, and random values for it as SQL. Values are what sessions without strict
-//! mode can put there, the odd ones too.
+//! A column of every type, and random SQL values for each. The values include the unusual ones that
+//! only non-strict sessions can store.
 
 use super::random::Random;
 use shardline_binlog::Family;
 use shardline_tests::server::mysql_programs;
 use std::sync::OnceLock;
 
-/// Makes a random value, as SQL.
+/// Generates a random value as SQL.
 type Values = fn(&mut Random) -> String;
-/// A column's name, definition and values.
+/// A column's name, definition and value generator.
 type Kind = (&'static str, &'static str, Values);
 
 /// A column of the test's table.
@@ -16,7 +16,7 @@ pub(crate) struct Column {
     pub(crate) name: String,
     pub(crate) definition: String,
     pub(crate) value: Values,
-    /// How its exact bytes are read back.
+    /// The expression that reads the column's exact bytes.
     pub(crate) exact: String,
 }
 
@@ -113,7 +113,7 @@ fn timestamp(random: &mut Random) -> String {
     }
 }
 
-/// Bytes that include quotes, zeros, spaces and zeros at the end.
+/// Generates bytes that include quotes, NULs, and trailing spaces and NULs.
 fn bytes(random: &mut Random, most: u64) -> Vec<u8> {
     let length = random.below(most + 1);
     let mut bytes: Vec<u8> = (0..length)
@@ -152,7 +152,7 @@ fn text(random: &mut Random) -> String {
     format!("_utf8mb4 {}", hex(characters(random, 10).as_bytes()))
 }
 
-/// Characters that every character set of the table has.
+/// Generates characters that exist in every character set of the table.
 fn basic(random: &mut Random) -> String {
     let text: String =
         characters(random, 10).chars().filter(|c| c.is_ascii() || *c == 'é').collect();
@@ -257,7 +257,7 @@ fn inet4(random: &mut Random) -> String {
         .to_owned()
 }
 
-/// Types of both families: name, definition, values.
+/// Column types common to MariaDB and MySQL.
 const COMMON: &[Kind] = &[
     ("i1", "TINYINT", integer),
     ("i1u", "TINYINT UNSIGNED", integer),
@@ -339,7 +339,7 @@ const MARIADB: &[Kind] = &[
 
 const MYSQL: &[Kind] = &[("jt", "JSON", typed_json), ("ve", "VECTOR(3)", vector)];
 
-/// MySQL has them since version 9.
+/// Whether the server has the VECTOR type, which MySQL added in version 9.
 fn has_vectors() -> bool {
     static HAS: OnceLock<bool> = OnceLock::new();
     *HAS.get_or_init(|| {
@@ -347,7 +347,7 @@ fn has_vectors() -> bool {
     })
 }
 
-/// A column of every type that a family has, without keys.
+/// Returns a non-key column of every type that the server family supports.
 pub(crate) fn all(family: Family) -> Vec<Column> {
     let own = match family {
         Family::Mariadb => MARIADB,

@@ -1,5 +1,5 @@
-//! An undo stops at rows that someone else has changed, however little, and refuses tables that a binlog
-//! cannot restore.
+//! Tests that an undo stops at rows changed in any way by another writer, and rejects tables that
+//! cannot be restored from the binlog.
 
 use super::stream;
 use super::table::definition;
@@ -13,7 +13,7 @@ const TABLE: &str = "CREATE TABLE d.t (id INT PRIMARY KEY, u VARCHAR(20) UNIQUE,
     n DECIMAL(10,2), at TIMESTAMP(3) NULL DEFAULT NULL ON UPDATE CURRENT_TIMESTAMP(3), e ENUM('a','b'), \
     c CHAR(9)) CHARACTER SET utf8mb4";
 
-/// A server with `d.t` and three rows.
+/// Starts a server with three rows in `d.t`.
 async fn server() -> Result<(Server, Conn)> {
     let server = Server::start().await?;
     let mut connection = server.connect().await?;

@@ -1,4 +1,4 @@
-//! The binlog of real servers: decoded, gathered to transactions, and undone.
+//! Tests decoding real servers' binlogs, grouping events into transactions, and undoing them.
 
 pub(crate) mod columns;
 mod differences;

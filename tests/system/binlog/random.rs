@@ -1,6 +1,5 @@
-//! Random numbers that a seed repeats (SplitMix64).
+//! A seeded random number generator (SplitMix64).
 
-/// A generator.
 pub(crate) struct Random(u64);
 
 impl Random {
@@ -16,7 +15,7 @@ impl Random {
         word ^ word >> 31
     }
 
-    /// 0 to `limit` - 1.
+    /// Returns a number in `0..limit`.
     pub(crate) fn below(&mut self, limit: u64) -> u64 {
         self.next() % limit
     }

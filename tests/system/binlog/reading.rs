@@ -1,4 +1,4 @@
-//! Ways into a server's binlog, and what else is in it.
+//! Tests reading a binlog by position and by GTID, and handling of unsupported events.
 
 use super::stream::{self, Position};
 use anyhow::{Context, Result, ensure};

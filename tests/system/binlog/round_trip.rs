@@ -1,5 +1,5 @@
-//! Compensation round trip: after a random transaction was committed and undone from the binlog, the
-//! table is what it was, to the byte.
+//! Compensation round trip: after a random transaction is committed and undone from the binlog, the
+//! table is byte-for-byte unchanged.
 
 use super::{
     random::Random,
@@ -13,7 +13,7 @@ use shardline_binlog::Family;
 use shardline_local::settings::ServerTuning;
 use shardline_tests::{Server, server::mysql_programs, sql};
 
-/// How many transactions are made and undone in one run.
+/// Number of transactions committed and undone in one run.
 const ROUNDS: u64 = 25;
 
 async fn server(options: &[&str]) -> Result<Server> {

@@ -1,4 +1,4 @@
-//! A minimal reader of a server's binlog: everything from a position to the log's present end.
+//! A minimal binlog reader that reads from a position to the current end of the log.
 
 use anyhow::{Context, Result, bail};
 use shardline_binlog::control::{Checksum, Rotate};
@@ -10,14 +10,13 @@ use shardline_wire::client::{self, Address, Backend, ConnectOptions};
 use shardline_wire::{Capabilities, ErrPacket};
 use std::time::Duration;
 
-/// A position in a server's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) file: String,
     pub(crate) offset: u32,
 }
 
-/// Where a server's log ends now.
+/// Returns the current end of a server's binlog.
 pub(crate) async fn end(connection: &mut mysql_async::Conn, family: Family) -> Result<Position> {
     let statement = match family {
         Family::Mariadb => "SHOW MASTER STATUS",
@@ -51,8 +50,8 @@ async fn command(backend: &mut Backend, payload: &[u8]) -> Result<()> {
     }
 }
 
-/// Starts a stream by a dump command and decodes it up to the log's end. `server_id` must be the
-/// stream's own.
+/// Sends a dump command and decodes the stream to the end of the log. `server_id` must be unique to
+/// this stream.
 async fn events(mut backend: Backend, server_id: u32, dump: &[u8]) -> Result<Vec<Event>> {
     command(&mut backend, &request::register(server_id, 0)).await?;
     backend.connection.set_sequence(0);
@@ -72,7 +71,7 @@ async fn events(mut backend: Backend, server_id: u32, dump: &[u8]) -> Result<Vec
 
 const FLAGS: DumpFlags = DumpFlags { non_blocking: true, annotate_rows: true };
 
-/// All events from a position on.
+/// Reads all events from a position.
 pub(crate) async fn read(
     server: &Server,
     family: Family,
@@ -84,7 +83,7 @@ pub(crate) async fn read(
     events(backend, server_id, &dump).await
 }
 
-/// All events after a MariaDB's transactions.
+/// Reads all events after a MariaDB GTID position.
 pub(crate) async fn read_after(server: &Server, server_id: u32, gtids: &str) -> Result<Vec<Event>> {
     let mut backend = log_in(server, Family::Mariadb).await?;
     for statement in request::start_after(gtids).context("a list of ids")? {
@@ -93,7 +92,7 @@ pub(crate) async fn read_after(server: &Server, server_id: u32, gtids: &str) -> 
     events(backend, server_id, &request::dump(server_id, FLAGS, "", 4)).await
 }
 
-/// All events of a MySQL but those of a set of transactions.
+/// Reads all events except those in a MySQL GTID set.
 pub(crate) async fn read_except(
     server: &Server,
     server_id: u32,
@@ -104,7 +103,7 @@ pub(crate) async fn read_except(
     events(backend, server_id, &dump).await
 }
 
-/// The transactions of some events.
+/// Groups events into transactions.
 pub(crate) fn transactions(
     events: Vec<Event>,
     wanted: &dyn Fn(&TableMap) -> bool,
@@ -121,7 +120,7 @@ pub(crate) fn transactions(
     Ok((found, file))
 }
 
-/// The table maps among events, those in payloads too.
+/// Returns the table map events, including those inside transaction payloads.
 pub(crate) fn table_maps(events: &[Event]) -> Vec<&TableMap> {
     let mut maps = Vec::new();
     for event in events {

@@ -1,4 +1,4 @@
-//! The table of the round trips: a column of every type, computed and invisible columns, a composite key.
+//! The round-trip table: every column type, generated and invisible columns, a composite key.
 
 use super::columns::{self, Column};
 use super::random::Random;
@@ -15,7 +15,6 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Makes it.
     pub(crate) async fn create(connection: &mut Conn, family: Family) -> Result<Self> {
         let columns = columns::all(family);
         let list: Vec<String> = columns
@@ -49,7 +48,7 @@ impl Table {
         if random.below(6) == 0 { "NULL".to_owned() } else { (column.value)(random) }
     }
 
-    /// A statement that inserts rows.
+    /// Generates an INSERT of `rows` rows.
     pub(crate) fn insert(&mut self, random: &mut Random, rows: u64) -> String {
         let names: Vec<String> =
             self.columns.iter().map(|column| format!("`{}`", column.name)).collect();
@@ -73,7 +72,7 @@ impl Table {
         )
     }
 
-    /// A statement that changes or removes rows, or adds some.
+    /// Generates a statement that updates, deletes or inserts rows.
     pub(crate) fn change(&mut self, random: &mut Random) -> String {
         let id = random.below(self.next_id.max(1));
         let condition = match random.below(5) {
@@ -103,7 +102,7 @@ impl Table {
         }
     }
 
-    /// Everything in the table, exactly: the server's checksum and each value in a form that loses nothing.
+    /// Reads the table's checksum and every value in a lossless form.
     pub(crate) async fn content(&self, connection: &mut Conn) -> Result<Content> {
         let exact: Vec<&str> = self.columns.iter().map(|column| column.exact.as_str()).collect();
         let all = format!(
@@ -121,7 +120,7 @@ impl Table {
     }
 }
 
-/// What a table holds.
+/// The exact contents of a table.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Content {
     checksum: String,
@@ -134,7 +133,7 @@ impl Content {
     }
 }
 
-/// A table's definition, read as the crate says.
+/// Reads a table's definition with the binlog crate's queries.
 pub(crate) async fn definition(
     connection: &mut Conn,
     database: &str,

@@ -1,4 +1,4 @@
-//! Runs an undo as a coordinator would: in one transaction, each statement checked.
+//! Runs an undo as a coordinator would: in one transaction, checking each statement.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -6,10 +6,10 @@ use shardline_binlog::undo::{self, TableDefinition, UndoStatement};
 use shardline_binlog::{RowChange, Transaction};
 use shardline_tests::sql;
 
-/// The largest statement that an undo may make.
+/// Maximum size of an undo statement, in bytes.
 const STATEMENT_MAX: usize = 16 << 20;
 
-/// The undo of a transaction whose rows are all of one table.
+/// Plans the undo of a transaction that changed only one table.
 pub(crate) fn plan(
     transaction: &Transaction,
     table: &TableDefinition,
@@ -17,7 +17,7 @@ pub(crate) fn plan(
     Ok(plan_of(&transaction.changes, table)?)
 }
 
-/// The undo of changes to one table.
+/// Plans the undo of changes to one table.
 pub(crate) fn plan_of(
     changes: &[RowChange],
     table: &TableDefinition,
@@ -25,12 +25,12 @@ pub(crate) fn plan_of(
     undo::plan(changes, &|_, _| Some(table), STATEMENT_MAX)
 }
 
-/// Gets a session ready.
+/// Prepares a session for running an undo.
 pub(crate) async fn prepare(connection: &mut Conn) -> Result<()> {
     sql::run(connection, &undo::SESSION).await
 }
 
-/// Runs all statements in one transaction, or none.
+/// Runs all statements atomically in one transaction.
 pub(crate) async fn run(connection: &mut Conn, statements: &[UndoStatement]) -> Result<()> {
     connection.query_drop("START TRANSACTION").await?;
     for statement in statements {

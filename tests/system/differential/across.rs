@@ -1,5 +1,5 @@
-//! Random changes whose rows come from several shards together: INSERT by a query, UPDATE and DELETE by
-//! other tables, with an order and a limit, of shard keys, of several tables, with RETURNING.
+//! Generates writes that involve rows of several shards: INSERT ... SELECT, and UPDATE and DELETE
+//! with joins, ORDER BY and LIMIT, shard key changes, several targets or RETURNING.
 
 use crate::differential::{
     answer::Statement,
@@ -8,17 +8,17 @@ use crate::differential::{
     table::{Class, Column, Place, Table},
 };
 
-/// Rows of the tables that were there from the beginning have smaller numbers.
+/// The initial rows of the tables have `n` below this value.
 const FIRST_ROWS: i64 = 60;
 
-/// A statement being written.
+/// A statement builder.
 struct Across<'a> {
     maker: Maker<'a>,
     tables: &'a [Table],
     text: Piece,
 }
 
-/// A random change; `next` numbers rows that are new.
+/// Generates a write; `next` supplies `n` for new rows.
 pub(crate) fn change(random: &mut Random, tables: &[Table], next: &mut i64) -> Statement {
     let prepared = random.percent(30);
     let maker = Maker { random, sources: Vec::new(), prepared, odd: false };
@@ -64,7 +64,7 @@ impl<'a> Across<'a> {
         }
     }
 
-    /// A condition on one table, named by an alias or not.
+    /// Appends a condition on one table, with or without an alias.
     fn condition(&mut self, alias: Option<&'static str>, table: &'a Table) {
         self.maker.sources = vec![Source { alias, table }];
         if self.maker.random.percent(30) {
@@ -82,12 +82,12 @@ impl<'a> Across<'a> {
         self.text.add(piece);
     }
 
-    /// A column beside the keys.
+    /// Picks a non-key column.
     fn plain(&mut self, table: &'a Table) -> &'a Column {
         &table.columns[2 + self.maker.random.below(table.columns.len() - 2)]
     }
 
-    /// INSERT, REPLACE, IGNORE or ON DUPLICATE KEY UPDATE of the rows of a query.
+    /// Generates INSERT ... SELECT, or its REPLACE, IGNORE or ON DUPLICATE KEY UPDATE form.
     fn insert_rows(&mut self, next: &mut i64) {
         let (target, source) = (self.table(), self.table());
         let form = self.maker.random.below(5);
@@ -133,7 +133,7 @@ impl<'a> Across<'a> {
         *next += FIRST_ROWS;
     }
 
-    /// Keys that are expressions and values that are queries.
+    /// Generates an INSERT whose keys are expressions and whose values are subqueries.
     fn insert_values(&mut self, next: &mut i64) {
         let (target, source) = (self.sharded(), self.table());
         let mut rows = Vec::new();
@@ -233,7 +233,7 @@ impl<'a> Across<'a> {
         self.text.push(")");
     }
 
-    /// By values of another table, of which one row each matters.
+    /// Generates an UPDATE joined to at most one row of another table per target row.
     fn update_joined(&mut self) {
         let (table, other) = (self.table(), self.table());
         let column = self.plain(table);

@@ -1,4 +1,4 @@
-//! What a server says to a statement: result sets with their columns, or an error.
+//! A server's response to a statement: result sets with their columns, or an error.
 
 use mysql_async::{Column, Conn, Params, Row, Value, prelude::Protocol, prelude::Queryable};
 use mysql_async::{QueryResult, consts::ColumnFlags};
@@ -7,18 +7,18 @@ use mysql_async::{QueryResult, consts::ColumnFlags};
 #[derive(Clone, Debug)]
 pub(crate) struct Statement {
     pub(crate) sql: Vec<u8>,
-    /// Of a prepared statement; None runs the text.
+    /// Parameters of a prepared statement; `None` uses the text protocol.
     pub(crate) params: Option<Vec<Value>>,
-    /// Its rows have one order.
+    /// Whether the row order is deterministic.
     pub(crate) ordered: bool,
-    /// Columns where any of several equal texts may be shown.
+    /// Columns that may return any of several strings that compare equal.
     pub(crate) representative: Vec<usize>,
-    /// Flags of columns and the number of warnings are compared too. For a SELECT they may
-    /// depend on how a server executes it.
+    /// Whether column flags and warning counts are compared too. For a SELECT they may depend on
+    /// the execution plan.
     pub(crate) strict: bool,
-    /// Columns say of the same tables that they are theirs; views are written out by the proxy.
+    /// Whether the columns' origin tables are compared; the proxy inlines views.
     pub(crate) origins: bool,
-    /// Generated ids are each side's own.
+    /// Whether generated ids may differ between the sides.
     pub(crate) own_ids: bool,
 }
 
@@ -36,7 +36,7 @@ impl Statement {
     }
 }
 
-/// A column of a result.
+/// The metadata of a result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) name: String,
@@ -49,7 +49,7 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    /// It is not a table's column.
+    /// Whether the column is computed rather than read from a table.
     pub(crate) fn is_expression(&self) -> bool {
         self.origin.ends_with('.') || !self.origin.contains("shop.")
     }
@@ -66,7 +66,7 @@ pub(crate) struct Set {
     pub(crate) info: String,
 }
 
-/// All of it.
+/// The complete response to a statement.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) sets: Vec<Set>,
@@ -82,13 +82,13 @@ pub(crate) struct ServerError {
 }
 
 impl ServerError {
-    /// Whether the proxy refused what it does not support.
+    /// Whether the proxy rejected the statement as unsupported.
     pub(crate) fn is_refusal(&self) -> bool {
         self.code == 1235 && self.message.contains("Hint:")
     }
 }
 
-/// Runs a statement. The outer error is one of the connection.
+/// Runs a statement. The outer error is a connection error.
 pub(crate) async fn run(
     conn: &mut Conn,
     statement: &Statement,

@@ -1,11 +1,11 @@
-//! Hand-written cases: files of statements that run in order on both sides.
+//! Runs the case files: statements that execute in order on both sides.
 //!
-//! A statement ends with `;` at the end of a line. A line that starts with `#!` says how the
-//! next statement is compared: `unordered` (rows in any order), `loose` (flags and warnings
-//! may differ), `error N` (both give this error), `refused` (the proxy may refuse it),
-//! `shape` (only columns and the number of rows), `cluster` (only on the cluster),
-//! `plain` (only on the plain server), `mariadb` (not where MySQL's servers are tested), `mysql` (only there), `session` (new sessions from here on), `loosely`
-//! (`loose` to the end of the file), `origins` (the same, and columns may name other tables).
+//! A statement ends with `;` at the end of a line. A line that starts with `#!` sets how the next
+//! statement is compared: `unordered` (rows in any order), `loose` (flags and warnings may differ),
+//! `error N` (both return this error), `refused` (the proxy may reject it), `shape` (only columns
+//! and row count), `cluster` or `plain` (run only on that side), `mariadb` or `mysql` (only with
+//! that server family), `session` (start new sessions). Two apply to the end of the file: `loosely`
+//! (as `loose`) and `origins` (columns may name other tables).
 
 use crate::differential::{
     answer::{self, Statement},
@@ -15,7 +15,6 @@ use crate::differential::{
 use anyhow::{Context, Result, ensure};
 use shardline_tests::server;
 
-/// The files.
 const FILES: &[(&str, &str)] = &[
     ("select", include_str!("cases/select.sql")),
     ("text", include_str!("cases/text.sql")),
@@ -74,7 +73,8 @@ enum Side {
     Plain,
 }
 
-/// Runs all files, as text and, where it can be, prepared; or those of `SHARDLINE_CASES`, or `SHARDLINE_CASE_FILE`.
+/// Runs every file, or those in `SHARDLINE_CASES` or `SHARDLINE_CASE_FILE`, as text and, where
+/// possible, as prepared statements.
 pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     let mut seen = Seen::default();
     let own = std::env::var_os("SHARDLINE_CASE_FILE").map(std::fs::read_to_string).transpose()?;

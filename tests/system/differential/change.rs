@@ -1,4 +1,4 @@
-//! Random writes of one table, with values that mostly fit.
+//! Generates single-table writes whose values mostly fit their columns.
 
 use crate::differential::{
     across,
@@ -10,12 +10,12 @@ use crate::differential::{
 };
 use mysql_async::Value;
 
-/// Makes writes. `n` of new rows is never used twice.
+/// A generator of writes. It never reuses `n` for a new row.
 pub(crate) struct Changes {
     next: i64,
 }
 
-/// Of one statement.
+/// A statement builder.
 struct Text {
     piece: Piece,
     prepared: bool,
@@ -41,12 +41,12 @@ impl Text {
 }
 
 impl Changes {
-    /// `next`: the first `n` that no row has.
+    /// Creates a generator; `next` is the first unused value of `n`.
     pub(crate) fn new(next: i64) -> Self {
         Self { next }
     }
 
-    /// A write on one of the tables.
+    /// Generates a write to one of the tables.
     pub(crate) fn change(&mut self, random: &mut Random, tables: &[Table]) -> Statement {
         let table = &tables[random.below(tables.len())];
         match random.below(44) {
@@ -61,7 +61,7 @@ impl Changes {
         }
     }
 
-    /// A write on one of the tables that a transaction may undo.
+    /// Generates a write that can be rolled back, which excludes TRUNCATE.
     pub(crate) fn undoable(&mut self, random: &mut Random, tables: &[Table]) -> Statement {
         loop {
             let statement = self.change(random, tables);
@@ -71,7 +71,7 @@ impl Changes {
         }
     }
 
-    /// Writes that meet one shard only, for a transaction: all on one key.
+    /// Generates writes to one shard key value, for a single-shard transaction.
     pub(crate) fn on_key(&mut self, random: &mut Random, table: &Table) -> Vec<Statement> {
         let key = table.columns[0].kind.value(random);
         let mut statements = Vec::new();
@@ -110,7 +110,7 @@ impl Changes {
         self.next
     }
 
-    /// INSERT of rows that are new, in all its forms.
+    /// Generates an INSERT of new rows, in any of its forms.
     fn insert(&mut self, random: &mut Random, table: &Table) -> Statement {
         let mut text = Text { piece: Piece::default(), prepared: random.percent(40) };
         let word = random.of(&[
@@ -169,7 +169,7 @@ impl Changes {
         text.statement()
     }
 
-    /// INSERT of rows that may be there already.
+    /// Generates an INSERT of rows that may already exist.
     fn insert_again(&mut self, random: &mut Random, table: &Table) -> Statement {
         let mut text = Text { piece: Piece::default(), prepared: random.percent(40) };
         let form = random.below(4);
@@ -196,7 +196,7 @@ impl Changes {
         text.statement()
     }
 
-    /// INSERT of which one value does not fit its column: what becomes of it is up to the mode.
+    /// Generates an INSERT with one invalid value; the result depends on `sql_mode`.
     fn misfit(&mut self, random: &mut Random, table: &Table) -> Statement {
         let mut text = Text { piece: Piece::default(), prepared: false };
         let word = random.of(&["INSERT INTO", "REPLACE INTO", "INSERT IGNORE INTO"]);
@@ -263,7 +263,7 @@ fn assignments(random: &mut Random, table: &Table, text: &mut Text) {
     }
 }
 
-/// A condition without conversions that strict modes refuse.
+/// Generates a condition without conversions that strict mode rejects.
 fn condition(random: &mut Random, table: &Table, prepared: bool) -> Piece {
     let sources = vec![Source { alias: None, table }];
     let mut maker = Maker { random, sources, prepared, odd: false };
@@ -287,7 +287,7 @@ fn update(random: &mut Random, table: &Table, prepared: bool) -> Statement {
     text.statement()
 }
 
-/// `keyed`: of one key, in an order, with a limit.
+/// Generates a DELETE; if `keyed`, for one key with ORDER BY and LIMIT.
 fn delete(random: &mut Random, table: &Table, keyed: bool) -> Statement {
     let prepared = random.percent(40);
     let mut text = Text { piece: Piece::default(), prepared };

@@ -9,7 +9,7 @@ use anyhow::Result;
 use shardline_tests::{rows, sql};
 use std::collections::BTreeMap;
 
-/// Each server has some of them.
+/// Collations to test; each server supports only some of them.
 const COLLATIONS: [&str; 10] = [
     "utf8mb4_unicode_ci",
     "utf8mb4_uca1400_ai_ci",

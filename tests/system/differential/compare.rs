@@ -1,19 +1,19 @@
-//! Compares two answers. What is equal and what may differ is said here and nowhere else.
+//! Compares two responses. This module alone defines which differences are allowed.
 
 use crate::differential::answer::{Answer, Set, Shape, Statement};
 use mysql_async::{Value, consts::ColumnFlags};
 use std::fmt::Write;
 
-/// Rows in a report.
+/// Number of rows shown in a difference report.
 const ROWS_SHOWN: usize = 6;
 
-/// How two answers relate.
+/// The result of comparing two responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Same,
-    /// The proxy refused with a hint.
+    /// The proxy rejected the statement with a hint.
     Refused(String),
-    /// The text says how.
+    /// The responses differ as described.
     Different(String),
 }
 
@@ -63,7 +63,7 @@ fn sets(statement: &Statement, a: &Set, b: &Set) -> Option<String> {
     (a != b).then(|| difference_of_rows(&a, &b))
 }
 
-/// The last digits of a variance depend on the order in which a server meets the rows: where 12 are equal, all count as that.
+/// Treats variances that agree in 12 digits as equal; later digits depend on row order.
 fn with_digits_of(plain: &Set, sharded: &Set) -> Set {
     let number = |value: &Value| match value {
         Value::Double(number) => Some(*number),
@@ -91,8 +91,8 @@ fn with_digits_of(plain: &Set, sharded: &Set) -> Set {
     sharded
 }
 
-/// `spliced`: the shards may have got the parameters as literals, whose length and sign
-/// they know.
+/// Compares column metadata. The shards may have received parameters as literals, whose length and
+/// sign they can infer.
 fn columns(statement: &Statement, a: &[Shape], b: &[Shape]) -> Option<String> {
     if a.len() != b.len() {
         return Some(format!("{} columns, got {}", a.len(), b.len()));
@@ -109,9 +109,8 @@ fn columns(statement: &Statement, a: &[Shape], b: &[Shape]) -> Option<String> {
     Some(format!("column {a:?}\n  got:   {b:?}"))
 }
 
-/// Without what a server says differently of the same column when it executes in another
-/// way (with a temporary table or not), and, where the shards may have got parameters as
-/// literals, without the length and sign that these have.
+/// Removes metadata that depends on the execution plan (such as use of a temporary table) and, if
+/// the shards may have received parameters as literals, their length and sign.
 fn loosened(statement: &Statement, shape: &Shape) -> Shape {
     let mut shape = shape.clone();
     // MariaDB 11.8 reports uca1400_ai_ci as utf8mb4_unicode_ci; the proxy's own results say general_ci.
@@ -157,7 +156,7 @@ fn loosened(statement: &Statement, shape: &Shape) -> Shape {
     shape
 }
 
-/// The rows as texts, sorted unless their order counts.
+/// Formats the rows as text, sorted unless their order is deterministic.
 fn shown(statement: &Statement, set: &Set) -> Vec<String> {
     let show = |row: &Vec<Value>| {
         let mut text = String::new();
@@ -185,7 +184,7 @@ fn shown(statement: &Statement, set: &Set) -> Vec<String> {
     rows
 }
 
-/// One text for all that a collation of the suite may hold for equal.
+/// Normalizes strings that any collation of the suite may consider equal.
 fn folded(bytes: &[u8]) -> String {
     let text = match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),

@@ -1,4 +1,4 @@
-//! Random expressions and conditions over the columns of some tables.
+//! Generates random expressions and conditions over the columns of a set of tables.
 
 use crate::differential::{
     random::Random,
@@ -8,7 +8,7 @@ use crate::differential::{
 use mysql_async::Value;
 use shardline_tests::server::is_mysql;
 
-/// A piece of SQL with the parameters in it.
+/// A SQL fragment and its parameters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) sql: String,
@@ -30,10 +30,10 @@ impl Piece {
     }
 }
 
-/// A table of a statement with its name there.
+/// A table and its alias in a statement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Source<'a> {
-    /// None: columns are named alone.
+    /// The alias; with `None`, column names are unqualified.
     pub(crate) alias: Option<&'static str>,
     pub(crate) table: &'a Table,
 }
@@ -47,7 +47,7 @@ impl Source<'_> {
     }
 }
 
-/// Makes expressions.
+/// An expression generator.
 pub(crate) struct Maker<'a> {
     pub(crate) random: &'a mut Random,
     pub(crate) sources: Vec<Source<'a>>,
@@ -57,7 +57,7 @@ pub(crate) struct Maker<'a> {
     pub(crate) odd: bool,
 }
 
-/// Values beside a key that are not of its type.
+/// Values of other types to compare with a key.
 const ODD_NUMBERS: &[&str] = &[
     "'7'",
     "'12abc'",
@@ -123,7 +123,7 @@ const ODD_DECIMALS: &[&str] =
     &["'1.50'", "1.5", "1.500", "150e-2", "'1.5x'", "1.505", "NULL", "'1.5'", "5", "-0.0", "'5'"];
 
 impl<'a> Maker<'a> {
-    /// A literal, perhaps as a parameter.
+    /// Emits a literal, possibly as a parameter.
     pub(crate) fn literal(&mut self, lit: Lit) -> Piece {
         match lit.param {
             Some(value) if self.prepared && self.random.percent(80) => {
@@ -137,19 +137,18 @@ impl<'a> Maker<'a> {
         self.sources[self.random.below(self.sources.len())]
     }
 
-    /// Any column.
+    /// Picks a column.
     pub(crate) fn column(&mut self) -> (String, &'a Column) {
         let source = self.source();
         let column = &source.table.columns[self.random.below(source.table.columns.len())];
         (source.name(&column.name), column)
     }
 
-    /// A column of some classes, if there is one.
+    /// Picks a column of one of these classes, if any exists.
     pub(crate) fn column_of(&mut self, classes: &[Class]) -> Option<(String, &'a Column)> {
         (0..12).map(|_| self.column()).find(|(_, column)| classes.contains(&column.kind.class()))
     }
 
-    /// An expression over columns.
     pub(crate) fn expression(&mut self) -> Piece {
         let (name, column) = self.column();
         let pick = self.random.below(8);
@@ -284,7 +283,7 @@ impl<'a> Maker<'a> {
         Piece::text(in_place(text[pick], name))
     }
 
-    /// A literal to compare a column with.
+    /// Generates a literal to compare with a column.
     fn comparand(&mut self, column: &Column) -> Piece {
         let chance = if column.name == "k" { 25 } else { 8 };
         if !self.odd || !self.random.percent(chance) {
@@ -305,14 +304,14 @@ impl<'a> Maker<'a> {
         })
     }
 
-    /// A condition that names a shard key.
+    /// Generates a condition on a shard key.
     pub(crate) fn key_condition(&mut self) -> Piece {
         let source = self.source();
         let column = &source.table.columns[0];
         self.simple(&source.name("k"), column)
     }
 
-    /// A condition on one column.
+    /// Generates a condition on one column.
     fn simple(&mut self, name: &str, column: &Column) -> Piece {
         let mut piece = Piece::default();
         match self.random.below(12) {
@@ -362,7 +361,7 @@ impl<'a> Maker<'a> {
         piece
     }
 
-    /// A condition of several parts.
+    /// Generates a compound condition.
     pub(crate) fn condition(&mut self, depth: usize) -> Piece {
         if depth > 0 && self.random.percent(45) {
             let operator = self.random.of(&["AND", "AND", "OR", "OR", "XOR", "&&"]);
@@ -392,7 +391,7 @@ impl<'a> Maker<'a> {
         self.simple(&name, column)
     }
 
-    /// ` WHERE ...`, or nothing.
+    /// Generates ` WHERE ...` or an empty fragment.
     pub(crate) fn filter(&mut self) -> Piece {
         let mut piece = Piece::default();
         let key = self.random.percent(45);
@@ -415,7 +414,7 @@ impl<'a> Maker<'a> {
     }
 }
 
-/// Whether equal values of a kind may be shown in several ways.
+/// Whether equal values of this type can have different representations.
 pub(crate) fn has_representatives(kind: Kind) -> bool {
     matches!(kind.class(), Class::Text)
 }

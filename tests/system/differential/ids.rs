@@ -1,5 +1,5 @@
-//! Random INSERTs whose ids are generated. Which numbers they get is each side's own; that they are
-//! new, in the rows' order, and what LAST_INSERT_ID() says of them is compared.
+//! Random INSERTs with AUTO_INCREMENT ids. The values may differ between the sides; the test checks
+//! that they are new, ascend in row order and agree with LAST_INSERT_ID().
 
 use crate::differential::{
     answer::Statement,
@@ -8,7 +8,7 @@ use crate::differential::{
 };
 use anyhow::Result;
 
-/// Where the id is, and how the table is spread.
+/// Table variants, by the position of the id column and the sharding clause.
 const TABLES: &[(&str, &str, &str)] = &[
     ("gen_own", "PRIMARY KEY (id)", "SHARD BY HASH (id)"),
     ("gen_other", "PRIMARY KEY (id), KEY (k)", "SHARD BY HASH (k)"),

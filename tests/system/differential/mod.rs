@@ -1,12 +1,13 @@
-//! The same SQL on one server and through Shardline: equal rows, columns, counts, errors.
+//! Differential tests: the same SQL must give the same rows, columns, counts and errors on a single
+//! server and through Shardline.
 //!
-//! `SHARDLINE_SEED` repeats a run, `SHARDLINE_STATEMENTS` sets its length, `SHARDLINE_COMPARE` after how
-//! many writes all tables are compared,
-//! `SHARDLINE_CASES` chooses files of hand-written cases, such as `write,views,write`,
-//! `SHARDLINE_EVERY=1` takes all statements of the servers' own tests and not one in four,
-//! `SHARDLINE_LIMITED=1` runs the hand-written cases without global privileges,
-//! `SHARDLINE_SHOWN` sets how many differences are shown,
-//! `SHARDLINE_DUMP` names a file for the SQL of the tables.
+//! - `SHARDLINE_SEED` repeats a run, and `SHARDLINE_STATEMENTS` sets its length.
+//! - `SHARDLINE_COMPARE` sets the number of writes between comparisons of all tables.
+//! - `SHARDLINE_CASES` selects case files, such as `write,views,write`.
+//! - `SHARDLINE_EVERY=1` runs all statements of the servers' own tests instead of one in four.
+//! - `SHARDLINE_LIMITED=1` runs the case files without global privileges.
+//! - `SHARDLINE_SHOWN` sets how many differences are shown.
+//! - `SHARDLINE_DUMP` names a file for the SQL of the tables.
 
 mod value;
 
@@ -35,9 +36,9 @@ mod writes;
 use anyhow::{Result, ensure};
 use shardline_tests::random::{self, Random, number};
 
-/// Statements that a run generates unless told otherwise.
+/// Default number of statements that a run generates.
 const STATEMENTS: usize = 1_000;
-/// Rows of each table.
+/// Number of rows in each table.
 const ROWS: i64 = 60;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -50,7 +51,7 @@ async fn one_server_and_one_shard_answer_alike() -> Result<()> {
     generated(1).await
 }
 
-/// Random statements on random tables.
+/// Runs random statements on random tables.
 async fn generated(shards: usize) -> Result<()> {
     let seed = number("SHARDLINE_SEED", 1);
     let count = usize::try_from(number("SHARDLINE_STATEMENTS", STATEMENTS as u64))?;
@@ -125,7 +126,7 @@ async fn no_statement_of_the_servers_own_tests_is_misread() -> Result<()> {
     judge("queries of all files", &corpus::queries::run(&bench, every).await?)
 }
 
-/// Tells what was seen, and fails if anything was refused or differed.
+/// Prints the statistics, and fails if any statement was rejected or differed.
 fn judge(what: &str, seen: &pair::Seen) -> Result<()> {
     let shown = usize::try_from(number("SHARDLINE_SHOWN", 80))?;
     for text in seen.differences.iter().take(shown) {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use mysql_async::{Conn, OptsBuilder, Value, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Server, sql};
 
-/// Everything that a run needs.
+/// The fixture of a differential run.
 pub(crate) struct Bench {
     pub(crate) cluster: Cluster,
     pub(crate) plain: Server,
@@ -34,7 +34,7 @@ impl Bench {
         Ok(bench)
     }
 
-    /// What the proxy has found that answered a share of the reads twice.
+    /// Records any mismatches from the proxy's self-check, which runs some reads twice.
     pub(crate) async fn check_itself(&self, seen: &mut Seen) -> Result<()> {
         let mut sharded = sql::connect(self.cluster.options(0)).await?;
         let status = "SHOW STATUS LIKE 'Shardline_self_check%'";
@@ -50,13 +50,13 @@ impl Bench {
         Ok(sharded.disconnect().await?)
     }
 
-    /// A definition for three shards as this cluster takes it: the first shard stands in for those that it lacks.
+    /// Adapts a three-shard table definition, replacing missing shards with the first.
     pub(crate) fn placed(&self, sql: String) -> String {
         let lacking = self.cluster.shards.len() + 1..=3;
         lacking.fold(sql, |sql, shard| sql.replace(&format!("ON s{shard}"), "ON s1"))
     }
 
-    /// A session on each side.
+    /// Opens a session on each side.
     pub(crate) async fn pair(&self) -> Result<Pair> {
         self.nth_pair(shardline_tests::random::number("SHARDLINE_LIMITED", 0)).await
     }
@@ -79,7 +79,7 @@ impl Bench {
     }
 }
 
-/// What a pair has seen.
+/// The statistics and differences that a pair has recorded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) statements: usize,
@@ -99,7 +99,7 @@ impl Seen {
     }
 }
 
-/// The same session on both sides.
+/// A pair of equivalent sessions, one on each side.
 pub(crate) struct Pair {
     pub(crate) plain: Conn,
     pub(crate) sharded: Conn,
@@ -113,13 +113,13 @@ impl Pair {
         sql::run(&mut self.sharded, statements).await.context("on the cluster")
     }
 
-    /// Runs one statement on both sides and compares. `label` says where it is from.
+    /// Runs a statement on both sides and compares the results. `label` names its origin.
     pub(crate) async fn check(&mut self, label: &str, statement: &Statement) -> Result<()> {
         self.check_with(label, statement, false).await?;
         Ok(())
     }
 
-    /// The same; with `shape` the rows' values may differ. Returns the plain answer too.
+    /// Like `check`, but with `shape` the row values may differ. Returns the plain answer.
     pub(crate) async fn check_with(
         &mut self,
         label: &str,
@@ -161,8 +161,8 @@ impl Pair {
         Ok((plain, verdict))
     }
 
-    /// Whether the plain server looks up MIN or MAX in an index and finds nothing, as MariaDB does of a text key that it
-    /// compares with a number, whatever rows there are.
+    /// Whether the plain server's index lookup of MIN or MAX finds nothing. MariaDB does so,
+    /// regardless of the rows, for a string key that is compared with a number.
     async fn finds_no_extreme(&mut self, statement: &Statement) -> Result<bool> {
         let sql = [b"EXPLAIN ", statement.sql.as_slice()].concat();
         let explained =

@@ -36,7 +36,7 @@ const ON_DATABASES: [&str; 6] = [
 const GLOBAL: [&str; 3] = ["FILE", "PROCESS", "RELOAD"];
 /// The errors with which a server denies access.
 const DENIED: [u16; 9] = [1044, 1045, 1142, 1143, 1227, 1345, 1356, 1370, 1449];
-/// Statements between two changes of the grants.
+/// Number of statements between changes of the grants.
 const ROUND: usize = 100;
 
 // In the templates, $T is a table or view, $B a base table, $D a database, $E an expression, $Q a

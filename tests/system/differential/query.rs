@@ -1,6 +1,5 @@
-//! Random SELECTs of several levels: joins on any condition, subqueries, derived tables, set
-//! operations, windows, groups with HAVING and ROLLUP. Most need rows of several shards in one
-//! place.
+//! Generates complex SELECTs: joins on any condition, subqueries, derived tables, set operations,
+//! windows, and groups with HAVING and ROLLUP. Most need a compute plan.
 
 use crate::differential::{
     answer::Statement,
@@ -9,19 +8,18 @@ use crate::differential::{
     table::{Class, Table},
 };
 
-/// A query being written.
+/// A query builder.
 struct Query<'a> {
     maker: Maker<'a>,
     tables: &'a [Table],
     text: Piece,
 }
 
-/// Values that are equal in one way only, so that a group or a set shows one of them.
+/// Classes whose equal values are identical, so grouping has a deterministic result.
 const PLAIN: &[Class] = &[Class::Int, Class::Wide, Class::Decimal, Class::Date, Class::Time];
-/// Values whose sum does not depend on their order.
+/// Classes whose sum does not depend on row order.
 const EXACT: &[Class] = &[Class::Int, Class::Decimal];
 
-/// A random query.
 pub(crate) fn query(random: &mut Random, tables: &[Table]) -> Statement {
     let prepared = random.percent(30);
     let maker = Maker { random, sources: Vec::new(), prepared, odd: false };
@@ -114,7 +112,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// By all keys of all tables, and perhaps some of the rows.
+    /// Appends ORDER BY on all keys of all tables, sometimes with LIMIT.
     fn order(&mut self) {
         self.text.push(" ORDER BY ");
         let mut keys = Vec::new();
@@ -131,7 +129,7 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The text of what `write` writes, with tables of its own.
+    /// Returns the SQL that `write` generates in a scope with its own tables.
     fn inner(&mut self, write: impl FnOnce(&mut Self)) -> Piece {
         let sources = std::mem::take(&mut self.maker.sources);
         let text = std::mem::take(&mut self.text);
@@ -159,7 +157,7 @@ impl<'a> Query<'a> {
         true
     }
 
-    /// Rows that another query chooses.
+    /// Generates a query filtered by a subquery.
     fn filtered(&mut self) -> bool {
         self.one_table();
         let word =
@@ -208,7 +206,7 @@ impl<'a> Query<'a> {
         self.text.push(&format!(" FROM {} a", source.table.name));
     }
 
-    /// Values that another query gives for each row.
+    /// Generates a query with a subquery that returns a value for each row.
     fn looked_up(&mut self) -> bool {
         let source = self.source("a");
         self.maker.sources = vec![source];

@@ -1,4 +1,4 @@
-//! Random SELECTs, in many kinds of sessions.
+//! Runs random SELECTs under many session settings.
 
 use crate::differential::{
     pair::{Bench, Seen},
@@ -9,7 +9,7 @@ use crate::differential::{
 };
 use anyhow::Result;
 
-/// What a session starts with.
+/// Setup statements for each kind of session.
 const SESSIONS: &[&[&str]] = &[
     &[],
     &["SET sql_mode = 'ONLY_FULL_GROUP_BY,STRICT_ALL_TABLES'"],
@@ -25,9 +25,9 @@ const SESSIONS: &[&[&str]] = &[
     &["SET NAMES utf8mb3 COLLATE utf8mb3_unicode_ci"],
 ];
 
-/// How many of a hundred statements have several levels or need rows in one place.
+/// Percentage of statements that are nested or need a compute plan.
 const LEVELS_PERCENT: usize = 40;
-/// Statements of one session.
+/// Number of statements per session.
 const SESSION_STATEMENTS: usize = 40;
 
 /// Runs `count` SELECTs.

@@ -1,5 +1,5 @@
-//! After any refusal all tables are as before, whatever their storage engine. A write that is not
-//! refused leaves the rows that it leaves on one server.
+//! Tests that a rejected write changes no table, whatever the storage engine, and that an accepted
+//! write has the same effect as on a single server.
 
 use crate::differential::{
     answer::{self, Statement},
@@ -12,7 +12,7 @@ use shardline_tests::sql;
 const TABLES: [(&str, &str); 3] =
     [("h", "SHARD BY HASH (id)"), ("g", "SHARD BY HASH (id)"), ("b", "BROADCAST")];
 const ROWS: &str = "VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)";
-/// These must run on every engine.
+/// Writes that must succeed on every engine.
 const PLAIN: [&str; 7] = [
     "INSERT INTO h VALUES (11, 1), (12, 1), (13, 1), (14, 1)",
     "UPDATE h SET v = v + 1",
@@ -22,7 +22,7 @@ const PLAIN: [&str; 7] = [
     "INSERT INTO b VALUES (7, 7)",
     "UPDATE b SET v = v * 2",
 ];
-/// These run, or are refused.
+/// Writes that may succeed or be rejected.
 const HARD: [&str; 9] = [
     "UPDATE h SET id = id + 100 WHERE id < 4",
     "UPDATE h SET v = 0 ORDER BY id LIMIT 3",

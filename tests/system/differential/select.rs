@@ -8,18 +8,17 @@ use crate::differential::{
 };
 use shardline_tests::server::is_mysql;
 
-/// A SELECT being written.
+/// A SELECT builder.
 struct Select<'a> {
     maker: Maker<'a>,
     text: Piece,
     from: String,
     representative: Vec<usize>,
-    /// Aggregates of DISTINCT values may be written. Beside keys that are expressions, one
-    /// server takes NULL for the group before it, and the columns' types are another's.
+    /// Whether DISTINCT aggregates are allowed. With expression keys, a single server merges NULL
+    /// into the preceding group and reports different column types.
     counts_distinct: bool,
 }
 
-/// A random SELECT.
 pub(crate) fn select(random: &mut Random, tables: &[Table]) -> Statement {
     let prepared = random.percent(35);
     let joined = random.percent(25);
@@ -98,8 +97,7 @@ impl Select<'_> {
         self.text.add(filter);
     }
 
-    /// A list of columns and expressions. Returns what ORDER BY can name: positions from
-    /// 1 with their name.
+    /// Generates the select list. Returns each item's name, if any, for ORDER BY to use.
     fn items(&mut self) -> Vec<Option<String>> {
         let mut named = Vec::new();
         for number in 0..self.maker.random.between(1, 4) {
@@ -138,7 +136,7 @@ impl Select<'_> {
         ["", " ASC", " DESC", " desc"][self.maker.random.below(4)]
     }
 
-    /// All keys of all tables: with them an order is total.
+    /// Adds all keys of all tables, which makes the order total.
     fn total_order(&mut self, keys: &mut Vec<Piece>) {
         for source in self.maker.sources.clone() {
             for column in ["k", "n"] {
@@ -184,7 +182,7 @@ impl Select<'_> {
         }
     }
 
-    /// `SELECT items ... ORDER BY ... LIMIT`; whether the order is total.
+    /// Generates `SELECT items ... ORDER BY ... LIMIT`. Returns whether the order is total.
     fn rows(&mut self) -> bool {
         self.text.push(self.maker.random.of(&["SELECT ", "SELECT ", "select ", "SELECT ALL "]));
         let star = self.maker.random.percent(25);
@@ -235,7 +233,7 @@ impl Select<'_> {
         false
     }
 
-    /// In groups a server rounds quotients as its plan has it.
+    /// Generates an aggregate. No division `in_groups`: its rounding depends on the plan.
     fn aggregate(&mut self, index: usize, in_groups: bool) -> String {
         let number = [Class::Int, Class::Wide, Class::Decimal, Class::Double];
         if self.counts_distinct && self.maker.random.percent(25) {
@@ -293,7 +291,7 @@ impl Select<'_> {
         }
     }
 
-    /// `SELECT key, aggregates ... GROUP BY`.
+    /// Generates `SELECT key, aggregates ... GROUP BY`.
     fn groups(&mut self) -> bool {
         self.maker.prepared &= self.maker.random.percent(50);
         let prepared = std::mem::take(&mut self.maker.prepared);
@@ -365,7 +363,7 @@ impl Select<'_> {
         false
     }
 
-    /// Aggregates over all rows.
+    /// Generates aggregates without GROUP BY.
     fn total(&mut self) -> bool {
         self.text.push("SELECT ");
         for number in 0..self.maker.random.between(1, 4) as usize {

@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     Bool,
 }
 
-/// What can be done with a column's values.
+/// Groups column types by the operations they support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     /// Integers that stay small under arithmetic.
@@ -57,7 +57,7 @@ pub(crate) enum Class {
     Choice,
 }
 
-/// Kinds of columns beside the key.
+/// Types of non-key columns.
 const PLAIN: &[Kind] = &[
     Kind::Tiny,
     Kind::SmallUnsigned,
@@ -206,7 +206,6 @@ impl Kind {
     }
 }
 
-/// A column.
 #[derive(Clone, Debug)]
 pub(crate) struct Column {
     pub(crate) name: String,
@@ -214,14 +213,14 @@ pub(crate) struct Column {
     pub(crate) nullable: bool,
 }
 
-/// Where a table's rows are.
+/// How a table is distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// On several shards by its key.
+    /// Sharded by its key.
     Sharded,
-    /// On all.
+    /// Copied to every shard.
     Broadcast,
-    /// On one.
+    /// Stored on one shard.
     Single,
 }
 
@@ -285,7 +284,7 @@ impl Table {
         row
     }
 
-    /// INSERTs that fill it with `rows` rows.
+    /// Generates INSERTs that fill the table with `rows` rows.
     pub(crate) fn fill(&self, random: &mut Random, rows: i64) -> Vec<String> {
         let all: Vec<String> = (0..rows)
             .map(|n| {
@@ -300,11 +299,11 @@ impl Table {
     }
 }
 
-/// Kinds that a shard key can have.
+/// Types that a shard key can have.
 const KEYS: &[Kind] =
     &[Kind::Int, Kind::BigUnsigned, Kind::VarcharBin, Kind::VarcharCi, Kind::Decimal, Kind::Date];
 
-/// All tables of a run.
+/// Generates all tables of a run.
 pub(crate) fn tables(random: &mut Random) -> Vec<Table> {
     let mut tables = Vec::new();
     for (number, kind) in KEYS.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The 22 queries of TPC-H, with the tables spread in two ways.
+//! Compares the 22 TPC-H queries under two sharding layouts.
 
 use crate::differential::{
     answer::Statement,
@@ -12,7 +12,7 @@ use shardline_tests::{
 };
 use std::time::{Duration, Instant};
 
-/// Some 12,000 line items.
+/// Scale factor: about 12,000 line items.
 const SCALE: f64 = 0.002;
 
 pub(crate) async fn run(bench: &Bench) -> Result<Seen> {

@@ -3,11 +3,10 @@
 use crate::differential::random::Random;
 use mysql_async::Value;
 
-/// One value.
 #[derive(Clone, Debug)]
 pub(crate) struct Lit {
     pub(crate) text: String,
-    /// None where only the text can say it.
+    /// The value as a parameter; `None` if it has only a SQL text form.
     pub(crate) param: Option<Value>,
 }
 
@@ -43,13 +42,13 @@ impl Lit {
         Self { text: format!("x'{hex}'"), param: Some(Value::Bytes(value.into())) }
     }
 
-    /// Only text.
+    /// Creates a literal that cannot be sent as a parameter.
     pub(crate) fn raw(text: &str) -> Self {
         Self { text: text.into(), param: None }
     }
 }
 
-/// Texts with case, accents, trailing spaces, wildcards and quotes.
+/// Strings with mixed case, accents, trailing spaces, wildcards and quotes.
 pub(crate) const TEXTS: &[&str] = &[
     "",
     "a",
@@ -93,7 +92,7 @@ pub(crate) const TEXTS: &[&str] = &[
     "1e1",
 ];
 
-/// The same for latin1.
+/// The latin1 counterpart of `TEXTS`.
 pub(crate) const LATIN_TEXTS: &[&str] =
     &["", "a", "A", "a ", "b", "é", "E", "e", "ß", "ñ", "Z", "10", "12abc", "o'k", "ÿ", "y"];
 
@@ -101,7 +100,7 @@ pub(crate) fn text(random: &mut Random) -> Lit {
     Lit::string(random.of(TEXTS))
 }
 
-/// Dates close together, so that they meet.
+/// Generates dates from a narrow range, so that equal values occur.
 pub(crate) fn date_text(random: &mut Random) -> String {
     let (year, month, day) =
         (random.between(2023, 2026), random.between(1, 12), random.between(1, 4) * 7);

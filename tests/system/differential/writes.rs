@@ -1,4 +1,4 @@
-//! Random writes, and then every table is read on both sides and checked on every shard.
+//! Runs random writes, then compares every table on both sides and checks row placement.
 
 use crate::differential::{
     answer::Statement,
@@ -11,7 +11,7 @@ use anyhow::Result;
 use shardline_tests::rows;
 use std::collections::BTreeMap;
 
-/// What a session starts with.
+/// Setup statements for each kind of session.
 const SESSIONS: &[&[&str]] = &[
     &[],
     &["SET sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,ERROR_FOR_DIVISION_BY_ZERO'"],
@@ -19,9 +19,9 @@ const SESSIONS: &[&[&str]] = &[
     &["SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci"],
 ];
 
-/// Statements of one session.
+/// Number of statements per session.
 const ROUND: usize = 60;
-/// Statements between two comparisons of all tables, unless `SHARDLINE_COMPARE` says otherwise.
+/// Statements between comparisons of all tables; `SHARDLINE_COMPARE` overrides it.
 const COMPARE: u64 = 20;
 
 /// Runs `count` writes.
@@ -70,7 +70,7 @@ async fn compare(pair: &mut Pair, done: usize, tables: &[Table]) -> Result<()> {
     Ok(())
 }
 
-/// Writes in a transaction that ends in one of two ways: of one key, or of any.
+/// Runs writes to one key or to any in a transaction that commits or rolls back.
 async fn transaction(
     pair: &mut Pair,
     label: &str,
@@ -101,7 +101,7 @@ async fn transaction(
     pair.set("SET autocommit = 1").await
 }
 
-/// Whether every row is on the shard that the map says.
+/// Checks that every row is on the shard that owns it.
 pub(crate) async fn places(bench: &Bench, tables: &[&str]) -> Result<()> {
     let catalog = bench.cluster.catalog().await?;
     let mut shards = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Bad links, by a relay between client and proxy: slow, cut at a byte, half closed.
+//! Tests client-to-proxy network faults: slow links, cuts at any byte, half-closed connections.
 
 use crate::fault::cluster_with_tables;
 use anyhow::{Result, ensure};

@@ -1,4 +1,4 @@
-//! Metadata nodes are killed and frozen: no data statement fails as long as leases last.
+//! Kills and pauses metadata nodes: no data statement may fail while leases are valid.
 
 use crate::fault::cluster_with_tables;
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! Faults: processes killed and frozen, links cut, garbage sent. What still must work does,
-//! and what cannot work says so.
+//! Fault tests: killed and paused processes, cut links and malformed input. Unaffected work must
+//! continue, and affected work must fail with a clear error.
 
 mod links;
 mod meta;
@@ -10,7 +10,7 @@ mod shard;
 use anyhow::Result;
 use shardline_tests::{Cluster, ClusterConfig, sql};
 
-/// A cluster with a table `d.t` by hash and a table `d.a` with generated ids.
+/// Starts a cluster with a hash-sharded table `d.t` and a table `d.a` with generated ids.
 async fn cluster_with_tables(config: ClusterConfig) -> Result<Cluster> {
     let cluster = Cluster::start(config).await?;
     let mut client = cluster.connect(0).await?;

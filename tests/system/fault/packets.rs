@@ -1,5 +1,5 @@
-//! A million mutated packets, handshakes and commands, against a running proxy: it does not
-//! panic, its memory stays flat, and a good client beside it notices nothing.
+//! Sends a million mutated handshake and command packets to a running proxy. It must not panic, its
+//! memory must stay flat, and a concurrent well-behaved client must be unaffected.
 
 use crate::fault::cluster_with_tables;
 use anyhow::{Context, Result, ensure};
@@ -19,23 +19,23 @@ use tokio::{
     time::timeout,
 };
 
-/// How many packets are sent, unless `SHARDLINE_PACKETS` says otherwise.
+/// Number of packets to send; `SHARDLINE_PACKETS` overrides it.
 const PACKETS: u64 = 1_000_000;
-/// How much memory may grow from then on, in KiB: mutated statements go on to fill the plan cache, which
-/// has at most 32,768 plans of about 2 KiB.
+/// Allowed memory growth after warm-up, in KiB. Mutated statements keep filling the plan cache,
+/// which holds at most 32,768 plans of about 2 KiB.
 const GROWTH_MAX_KIB: u64 = 80 * 1024;
-/// Commands that one connection sends before its answers are awaited.
+/// Number of commands that a connection sends before it reads the responses.
 const COMMANDS_PER_CONNECTION: u64 = 40;
 const WORKERS: u64 = 32;
-/// A proxy that says nothing for so long waits for the rest of a packet with a wrong length.
+/// A proxy that is silent this long is waiting for the rest of a packet with a wrong length.
 const IDLE: Duration = Duration::from_millis(150);
-/// One packet in so many keeps a wrong length.
+/// One in this many packets keeps a wrong length.
 const WRONG_LENGTHS: usize = 150;
-/// The slowest that the good client may be answered.
+/// Maximum latency for the well-behaved client.
 const SLOWEST: Duration = Duration::from_secs(5);
 const SEED: u64 = 0x5eed_0001;
 
-/// xorshift64*: the same packets each time.
+/// A deterministic generator (xorshift64*), so that every run sends the same packets.
 struct Random(u64);
 
 impl Random {
@@ -51,7 +51,7 @@ impl Random {
     }
 }
 
-/// A client's answer to the greeting: user `root`, no password, protocol 4.1.
+/// Builds a handshake response: user `root`, no password, protocol 4.1.
 fn handshake() -> Vec<u8> {
     // LONG_PASSWORD, LONG_FLAG, PROTOCOL_41, TRANSACTIONS, SECURE_CONNECTION,
     // MULTI_STATEMENTS, MULTI_RESULTS, PS_MULTI_RESULTS, PLUGIN_AUTH, DEPRECATE_EOF.
@@ -74,7 +74,7 @@ fn packet(sequence: u8, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Well-formed commands to begin from.
+/// Returns the well-formed commands that are mutated.
 fn commands() -> Vec<Vec<u8>> {
     let query = |text: &str| [&[3][..], text.as_bytes()].concat();
     vec![
@@ -108,12 +108,12 @@ fn commands() -> Vec<Vec<u8>> {
     ]
 }
 
-/// CHANGE_USER: a spoiled one ends the conversation, so each has one, at its end.
+/// Builds COM_CHANGE_USER. A corrupt one closes the connection, so each sends it last.
 fn change_user() -> Vec<u8> {
     packet(0, &[&[0x11][..], b"root\0\0d\0\x2d\0mysql_native_password\0"].concat())
 }
 
-/// Spoils a packet: bits, bytes, lengths, order. The header is fair game, too.
+/// Mutates a packet's bits, bytes, lengths and order, including its header.
 fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
     for _ in 0..=random.below(3) {
         let at = random.below(bytes.len());
@@ -149,20 +149,20 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
     }
 }
 
-/// Puts the true length in front, so that the body is looked at.
+/// Writes the correct length into the header, so that the proxy parses the body.
 fn true_length(bytes: &mut [u8]) {
     let length = (bytes.len() - 4) as u32;
     bytes[..3].copy_from_slice(&length.to_le_bytes()[..3]);
 }
 
-/// What one connection has sent and got back.
+/// Counts of what one connection sent and received.
 #[derive(Default)]
 struct Count {
     sent: u64,
     answered: u64,
 }
 
-/// Finds the starts of answers in a stream of packets: those numbered 1.
+/// Finds the start of each response in a stream: the packets with sequence id 1.
 #[derive(Default)]
 struct Answers {
     header: Vec<u8>,
@@ -188,8 +188,8 @@ impl Answers {
     }
 }
 
-/// Sends packets on one connection. A refused or reset connection is the proxy's right; a
-/// proxy that is gone is found by the good client.
+/// Sends packets on one connection. The proxy may refuse or reset it; the well-behaved client
+/// detects a crashed proxy.
 async fn assault(address: SocketAddr, random: &mut Random, seeds: &[Vec<u8>]) -> Count {
     let mut count = Count::default();
     let Ok(mut stream) = TcpStream::connect(address).await else { return count };
@@ -246,7 +246,7 @@ async fn assault(address: SocketAddr, random: &mut Random, seeds: &[Vec<u8>]) ->
     count
 }
 
-/// Asks for one row over and over; returns the slowest answer.
+/// Reads one row repeatedly and returns the highest latency.
 async fn good_client(
     cluster: &Cluster,
     stop: Shutdown,

@@ -1,4 +1,4 @@
-//! kill -9 of a proxy: its clients go to another one and go on.
+//! Tests killing and stopping a proxy: its clients reconnect to another and continue.
 
 use crate::fault::cluster_with_tables;
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! kill -9 of a shard's server: only statements for that shard fail, with a clear error,
-//! and they succeed again when it is back.
+//! Tests `kill -9` of a shard's server: only that shard's statements fail, with a clear error, and
+//! they succeed again after a restart.
 
 use crate::fault::cluster_with_tables;
 use anyhow::{Context, Result, ensure};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 const CLIENTS: usize = 8;
 
-/// The name of the shard that owns a key of `d.t`.
+/// Returns the name of the shard that owns a key of `d.t`.
 fn owner(catalog: &Catalog, key: u64) -> Result<String> {
     let table = catalog.table("d", "t").context("d.t")?;
     let group = table.group(catalog).context("its group")?;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 type Symbols = Vec<&'static str>;
 
-/// Tokens after which every rule takes its first alternative and nothing repeats.
+/// After this many tokens, every rule takes its first alternative and nothing repeats.
 const TOKENS_MAX: usize = 150_000;
 /// How often one construct of a statement is nested or repeated, around each known limit.
 const LARGE: [usize; 10] = [15, 33, 49, 65, 130, 260, 520, 1_100, 5_000, 25_000];
@@ -18,7 +18,7 @@ struct Generator<'a> {
     grammar: &'a Grammar,
     random: &'a mut Random,
     tokens: Symbols,
-    /// The count that one nesting or repetition is still to get.
+    /// A large count that one nesting or repetition has yet to use.
     large: Option<usize>,
 }
 

@@ -1,4 +1,4 @@
-//! Two servers of one family, and moves between them.
+//! The mover test fixture: two servers of one family, and moves between them.
 
 use anyhow::Result;
 use mysql_async::Conn;
@@ -15,17 +15,17 @@ use shardline_tests::{
 use shardline_wire::client::{Address, ConnectOptions};
 use std::time::Duration;
 
-/// How long any step may take here.
+/// Timeout for any step.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The servers.
+/// The source and target servers.
 pub(crate) struct Bench {
     pub(crate) source: Server,
     pub(crate) target: Server,
     pub(crate) family: Family,
 }
 
-/// What moves.
+/// Describes the data that a test moves.
 #[derive(Clone)]
 pub(crate) struct Case {
     pub(crate) tables: Vec<(&'static str, &'static str)>,
@@ -57,7 +57,7 @@ impl Bench {
         Self::of(Family::Mariadb, &[]).await
     }
 
-    /// Runs statements on both.
+    /// Runs statements on both servers.
     pub(crate) async fn both(&self, statements: &[&str]) -> Result<()> {
         for server in [&self.source, &self.target] {
             sql::run(&mut server.connect().await?, statements).await?;
@@ -69,7 +69,7 @@ impl Bench {
         Ok((self.source.connect().await?, self.target.connect().await?))
     }
 
-    /// A move.
+    /// Builds the specification of a move.
     pub(crate) fn spec(&self, case: &Case, id: &str, owner: &str) -> MoveSpec {
         let tables = case.tables.iter().map(|(table, key)| TableSpec {
             database: "d".into(),
@@ -87,13 +87,13 @@ impl Bench {
         }
     }
 
-    /// Its driver.
+    /// Creates the mover that drives a move.
     pub(crate) fn mover(&self, case: &Case, id: &str, owner: &str) -> Result<Mover> {
         Ok(Mover::new(self.spec(case, id, owner), Settings::default())?)
     }
 }
 
-/// How a move reaches a server.
+/// Returns the endpoint through which a move connects to a server.
 pub(crate) fn endpoint(server: &Server) -> Endpoint {
     let account = account();
     let address = Address::Unix(server.socket().clone());

@@ -1,4 +1,4 @@
-//! What is on the servers, compared to the byte.
+//! Compares the servers' contents byte for byte.
 
 use crate::mover::{
     bench::{Bench, Case},
@@ -9,12 +9,12 @@ use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_binlog::Family;
 use shardline_model::predicate;
 
-/// True for exactly the rows of the units: the model's own SQL.
+/// Returns the model's SQL predicate that matches exactly the rows of the units.
 pub(crate) fn inside(case: &Case, key: &str) -> String {
     predicate::units_sql(&case.units, std::slice::from_ref(&case.key_type), &[key])
 }
 
-/// What is selected of a table so that every byte shows.
+/// Returns a select list that exposes every byte of a table's rows.
 fn exact(family: Family, table: &str) -> String {
     if table != "t" {
         return "*".to_owned();
@@ -36,7 +36,7 @@ async fn rows(
     Ok(rows.into_iter().map(Row::unwrap).collect())
 }
 
-/// The rows of the units are the same on both servers; how many there are.
+/// Checks that the units' rows are identical on both servers, and returns their count.
 pub(crate) async fn same(bench: &Bench, case: &Case) -> Result<usize> {
     let (mut source, mut target) = bench.connect().await?;
     let mut count = 0;
@@ -66,7 +66,7 @@ pub(crate) async fn same(bench: &Bench, case: &Case) -> Result<usize> {
     Ok(count)
 }
 
-/// Rows on one server that are not of the units.
+/// Returns the rows on one server that are outside the units.
 pub(crate) async fn outside(
     connection: &mut Conn,
     case: &Case,
@@ -80,7 +80,7 @@ pub(crate) async fn outside(
     Ok(all)
 }
 
-/// Rows of the units on one server.
+/// Counts the units' rows on one server.
 pub(crate) async fn count(connection: &mut Conn, case: &Case) -> Result<u64> {
     let mut count = 0;
     for (table, key) in &case.tables {

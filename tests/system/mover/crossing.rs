@@ -1,5 +1,5 @@
-//! Tables that are spread anew over two servers: the rows of each that the other one will own cross over,
-//! both ways at once, while clients write on both; then back, then over again.
+//! Reshards tables across two servers: rows move in both directions at once while clients write to
+//! both. The test then rolls back and reshards again.
 
 use crate::mover::{
     bench::{BIGINT, Bench, PATIENCE, endpoint},
@@ -29,9 +29,9 @@ use std::{
 use tokio::task::JoinHandle;
 
 const SHARDS: [ShardId; 2] = [ShardId(1), ShardId(2)];
-/// Values of both keys.
+/// Number of distinct values of each shard key.
 const KEYS: u64 = 60;
-/// Every unique key has both shard keys in the first table, and none in the second.
+/// Every unique key includes both shard keys in the first table, and neither in the second.
 const TABLES: [&str; 2] = [
     "CREATE TABLE d.whole (a BIGINT NOT NULL, b BIGINT NOT NULL, n INT NOT NULL, code INT NOT NULL, \
      note VARCHAR(60), PRIMARY KEY (a, b, n), UNIQUE KEY by_code (b, code, a)) ENGINE=InnoDB",
@@ -43,13 +43,13 @@ fn key(value: u64) -> Key {
     std::iter::once(KeyPart::Integer(i128::from(value))).collect()
 }
 
-/// By a hash of `a`.
+/// The old placement: by hash of `a`.
 fn before() -> Result<RowOwner> {
     let placement = even_hash(&SHARDS).context("shards")?;
     Ok(RowOwner::ByKey { columns: vec!["a".into()], types: vec![BIGINT], placement })
 }
 
-/// By ranges of `b`.
+/// The new placement: by ranges of `b`.
 fn afterwards() -> RowOwner {
     let unit = |less_than: Option<u64>, shard| RangeUnit { less_than: less_than.map(key), shard };
     let units = vec![unit(Some(KEYS / 3), SHARDS[1]), unit(None, SHARDS[0])];
@@ -57,7 +57,7 @@ fn afterwards() -> RowOwner {
     RowOwner::ByKey { columns: vec!["b".into()], types: vec![BIGINT], placement }
 }
 
-/// A mover for each way.
+/// Creates a mover for each direction.
 fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
     let servers = [&bench.source, &bench.target];
     let mover = |(from, to): (usize, usize)| {
@@ -82,14 +82,14 @@ fn movers(bench: &Bench, driver: &str) -> Result<Vec<Mover>> {
     [(0, 1), (1, 0)].into_iter().map(mover).collect()
 }
 
-/// Clients of both servers, each with rows of its server alone.
+/// Clients of both servers, each writing only rows that its server owns.
 struct Writers {
     stop: Arc<AtomicBool>,
     statements: Arc<AtomicU64>,
     tasks: Vec<JoinHandle<Result<()>>>,
 }
 
-/// The column by which a server owns its rows, and the other one.
+/// The current shard key column, and the other key column.
 #[derive(Clone, Copy)]
 struct Columns {
     own: &'static str,
@@ -97,7 +97,7 @@ struct Columns {
 }
 
 impl Writers {
-    /// By whom rows are owned now.
+    /// Starts the writers; `owner` is the current placement.
     fn start(bench: &Bench, owner: &RowOwner, seed: u64) -> Self {
         let (stop, statements) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let by_a = owner.key().0 == ["a"];
@@ -177,7 +177,7 @@ fn statement(random: &mut Random, own: &[u64], Columns { own: k, other: o }: Col
     }
 }
 
-/// The rows that a server has of those that are its own by an owner.
+/// Returns the rows on a server that it owns under `owner`.
 async fn rows(server: &mut Conn, owner: &RowOwner, shard: ShardId) -> Result<[Vec<String>; 2]> {
     let mut all: [Vec<String>; 2] = Default::default();
     for (all, (table, columns)) in
@@ -190,7 +190,7 @@ async fn rows(server: &mut Conn, owner: &RowOwner, shard: ShardId) -> Result<[Ve
     Ok(all)
 }
 
-/// Both servers together have the same rows by both owners.
+/// Checks that both placements yield the same rows over the two servers.
 async fn same_by_both(bench: &Bench) -> Result<()> {
     let (mut source, mut target) = bench.connect().await?;
     let mut found: Vec<[Vec<String>; 2]> = Vec::new();
@@ -212,7 +212,7 @@ async fn same_by_both(bench: &Bench) -> Result<()> {
     Ok(())
 }
 
-/// Under writes until everything is compared; then the owners change.
+/// Moves rows under write load until all are verified, then cuts over.
 async fn change_owners(
     bench: &Bench,
     movers: &mut [Mover],

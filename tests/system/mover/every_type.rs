@@ -1,5 +1,5 @@
-//! A column of every type, with values that strict sessions would refuse, computed and invisible columns, and
-//! a primary key that does not tell cases apart.
+//! Moves every column type, including values that strict mode rejects, generated and invisible
+//! columns, and a case-insensitive primary key.
 
 use crate::mover::{
     bench::{BIGINT, Bench, Case, PATIENCE},

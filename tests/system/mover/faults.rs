@@ -1,5 +1,5 @@
-//! Drivers that end anywhere, failures at every named point, servers that are killed: nothing is lost, and
-//! nothing is twice.
+//! Tests moves with driver crashes, errors at every fault point and killed servers: no row is lost
+//! or duplicated.
 
 use crate::mover::{
     bench::{Bench, PATIENCE},
@@ -12,7 +12,7 @@ use shardline_rebalancer::{Direction, FlowState, MoveError, fault};
 use shardline_tests::wait;
 use std::time::Duration;
 
-/// Every point of a flow, some of them several times.
+/// Every fault point of a flow, some of them several times.
 const FAULTS: &str = "copy.marked=error@2,copy.read=error@3,lane.begin=error@9,lane.commit=error@14,\
     lane.committed=error@22,state.save=error@4,stream.transaction=error@40,lane.commit=error@60,\
     lane.committed=error@90,stream.transaction=error@200";

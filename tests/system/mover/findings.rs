@@ -1,4 +1,4 @@
-//! What is found before a move begins.
+//! Tests the preflight checks of a move.
 
 use crate::mover::{bench::Bench, kinds, writers};
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! Hash, range and list, on both families: copy and stream under writes, the switch, the way back, the
-//! way there again, and the end.
+//! Tests hash, range and list moves on MariaDB and MySQL: copy and streaming under writes, cutover,
+//! rollback, a second cutover, and cleanup.
 
 use crate::mover::{
     bench::{BIGINT, Bench, Case, PATIENCE},
@@ -93,7 +93,7 @@ fn uuids() -> (Case, &'static str, KeyLiteral) {
     (Case { tables: TABLES.into(), key_type: KeyType::Uuid, units }, "UUID", uuid)
 }
 
-/// Moves under writes until everything is compared and switched.
+/// Moves rows under write load until all are verified, then cuts over.
 async fn switch(
     bench: &Bench,
     case: &Case,

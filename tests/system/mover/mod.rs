@@ -1,5 +1,5 @@
-//! Rows that move between two real servers while clients write them: by hash, range and list, every
-//! column type, there and back, with faults at every point. Longer with `SHARDLINE_MOVE_SECONDS=600`.
+//! Tests moving rows between two real servers under write load: hash, range and list, every column
+//! type, rollback, and faults at every point. `SHARDLINE_MOVE_SECONDS=600` runs longer.
 
 use crate::binlog::{columns, random, table};
 

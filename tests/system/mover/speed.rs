@@ -1,4 +1,4 @@
-//! The copy beside `mariadb-dump | mariadb` of the same rows: printed, not judged.
+//! Prints the copy speed next to that of `mariadb-dump | mariadb`, without asserting on it.
 
 use crate::mover::{
     bench::{Bench, PATIENCE},
@@ -19,7 +19,7 @@ fn rows() -> u64 {
     number("SHARDLINE_MOVE_ROWS").unwrap_or(20_000)
 }
 
-/// How the copy is spread, for those who look for the best.
+/// Returns the copy settings; environment variables override the parallelism for tuning.
 fn settings() -> Settings {
     let mut settings = Settings::default();
     let of = |name, default| number(name).map_or(default, |number| number as usize);

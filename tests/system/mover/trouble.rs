@@ -1,4 +1,4 @@
-//! What a move cannot go on after, and how it says so.
+//! Tests conditions that stop a move, and the errors they produce.
 
 use crate::mover::{
     bench::{Bench, PATIENCE},

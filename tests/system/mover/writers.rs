@@ -1,5 +1,5 @@
-//! Clients that write two tables of one group all the time: new rows, changed rows, rows that go, that change
-//! their primary key, their unique value or their unit; in transactions, some of which are rolled back.
+//! Clients that continuously write two colocated tables: inserts, updates, deletes, and changes of
+//! primary key, unique value or unit. Some of their transactions roll back.
 
 use crate::mover::{bench::Bench, random::Random};
 use anyhow::Result;
@@ -11,7 +11,7 @@ use std::sync::{
 };
 use tokio::task::JoinHandle;
 
-/// The tables; `key` is the shard key's type.
+/// Returns the table definitions; `key` is the shard key's type.
 pub(crate) fn tables(key: &str) -> [String; 2] {
     [
         format!(
@@ -26,20 +26,20 @@ pub(crate) fn tables(key: &str) -> [String; 2] {
     ]
 }
 
-/// The literal of the shard key with a number.
+/// Formats the n-th shard key value as a literal.
 pub(crate) type KeyLiteral = fn(u64) -> String;
 
-/// Keys that clients use.
+/// Number of keys that the clients use.
 pub(crate) const KEYS: u64 = 400;
 
-/// Clients at work until they are stopped.
+/// The running clients.
 pub(crate) struct Writers {
     stop: Arc<AtomicBool>,
     tasks: Vec<JoinHandle<Result<()>>>,
     pub(crate) statements: Arc<AtomicU64>,
 }
 
-/// Makes the tables on both servers and fills them on the source.
+/// Creates the tables on both servers and fills them on the source.
 pub(crate) async fn fill(bench: &Bench, key: &str, literal: KeyLiteral) -> Result<()> {
     let [account, entry] = tables(key);
     bench.both(&["DROP TABLE IF EXISTS d.account, d.entry", &account, &entry]).await?;
@@ -71,7 +71,7 @@ pub(crate) async fn fill(bench: &Bench, key: &str, literal: KeyLiteral) -> Resul
 }
 
 impl Writers {
-    /// Starts them on a server.
+    /// Starts the clients on a server.
     pub(crate) fn start(options: OptsBuilder, clients: u64, literal: KeyLiteral) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let statements = Arc::new(AtomicU64::new(0));
@@ -91,7 +91,6 @@ impl Writers {
         Self { stop, tasks, statements }
     }
 
-    /// Stops them.
     pub(crate) async fn stop(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         for task in self.tasks {

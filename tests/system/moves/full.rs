@@ -1,5 +1,5 @@
-//! Tables that are spread anew: another key, another function, another kind, there and back and there for
-//! good, while clients write and check every answer.
+//! Tests resharding to another key, function or table type, with rollback and completion, while
+//! clients write and verify every result.
 
 use super::Bench;
 use anyhow::{Context, Result, bail, ensure};
@@ -21,13 +21,13 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// A transaction is repeated so often, as applications do.
+/// Maximum number of times a transaction is retried, as an application would.
 const REPEATED_MAX: u32 = 5;
-/// Long enough for a machine under load.
+/// Timeout, generous enough for a loaded machine.
 const LIMIT: Duration = Duration::from_secs(300);
 const ROWS: u64 = 600;
 const CLIENTS: u64 = 4;
-/// Rows from here on come and go.
+/// Rows with ids from this value up are inserted and deleted during the test.
 const PASSING: u64 = 100_000;
 const HASH_A: &str = "SHARD BY HASH (a)";
 const HASH_B: &str = "SHARD BY HASH (b)";
@@ -36,7 +36,7 @@ const RANGE_A: &str = "SHARD BY RANGE (a) (VALUES LESS THAN (150) ON s2, VALUES 
 const LIST_B: &str = "SHARD BY LIST (b) (VALUES IN (0, 1, 2, 3, 4, 5, 6, 7) ON s3, \
                       VALUES IN (8, 9, 10, 11) ON s1, DEFAULT ON s2)";
 
-/// The second key of a row.
+/// Returns column `b` of the row with key `a`.
 fn b(a: u64) -> u64 {
     a * 7 % 40
 }
@@ -56,7 +56,7 @@ async fn start(clause: &str) -> Result<Bench> {
     Ok(bench)
 }
 
-/// Clients that check every answer.
+/// Clients that verify every result.
 struct Clients {
     stop: Shutdown,
     statements: Arc<AtomicU64>,
@@ -82,7 +82,7 @@ impl Clients {
         clients
     }
 
-    /// What all rows together must have.
+    /// Stops the clients and returns the expected total over all rows.
     async fn finish(self) -> Result<u64> {
         self.stop.trigger();
         let mut sum = 0;
@@ -123,7 +123,7 @@ impl Client {
         Ok(self.own.iter().sum())
     }
 
-    /// One of this client's own rows.
+    /// Picks one of this client's own rows.
     fn row(&self, number: u64) -> u64 {
         number % (ROWS / CLIENTS) * CLIENTS + self.number
     }
@@ -198,7 +198,7 @@ impl Client {
     }
 }
 
-/// Asks for a job; the statement returns at once.
+/// Starts a resharding job without waiting for it.
 async fn begin(bench: &Bench, clause: &str) -> Result<JobId> {
     let mut client = bench.cluster.connect(0).await?;
     let alter = format!("ALTER TABLE d.f {clause} ASYNC");
@@ -234,7 +234,7 @@ async fn reaches(bench: &Bench, id: JobId, phase: JobPhase) -> Result<()> {
     }
 }
 
-/// Each row is on its owner and nowhere else.
+/// Checks that each row is only on its owner.
 async fn check(bench: &Bench, table: &str, total: u64) -> Result<()> {
     let catalog = bench.meta.catalog();
     ensure!(catalog.reshards.is_empty(), "a table is on its way");
@@ -252,7 +252,7 @@ async fn check(bench: &Bench, table: &str, total: u64) -> Result<()> {
     Ok(())
 }
 
-/// There, back, there again and for good, while clients write.
+/// Reshards, rolls back, reshards again and finishes, under write load.
 async fn cycle(bench: &Bench, clause: &str) -> Result<()> {
     let began = Instant::now();
     let mut client = bench.cluster.connect(0).await?;
@@ -280,7 +280,7 @@ async fn cycle(bench: &Bench, clause: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether the table says that it is spread so.
+/// Checks whether the table's definition shows this sharding clause.
 async fn check_kind(bench: &Bench, clause: &str, is: bool) -> Result<()> {
     let mut client = bench.cluster.connect(1).await?;
     let shown = sql::rows(&mut client, "SHOW CREATE TABLE d.f").await?;
@@ -314,7 +314,7 @@ async fn another_kind_of_table() -> Result<()> {
     Ok(())
 }
 
-/// A statement that a proxy refuses: its number and text.
+/// Runs a statement that must be rejected. Returns the error number and message.
 async fn refused(client: &mut Conn, statement: &str) -> Result<(u16, String)> {
     match client.query_drop(statement).await {
         Err(mysql_async::Error::Server(error)) => Ok((error.code, error.message)),

@@ -1,6 +1,6 @@
-//! Holds made by hand while clients write: nothing fails, nothing on the units reaches the owner
-//! once all have acknowledged, statements go on to the new owner after the switch, and a hold
-//! that nobody ends is taken back.
+//! Tests manually created holds under write load: no statement fails, none on the held units
+//! reaches the owner once all proxies have acknowledged, waiting statements continue on the new
+//! owner after the cutover, and an abandoned hold is released.
 
 use super::Bench;
 use anyhow::{Context, Result, bail, ensure};
@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 const ROWS: u64 = 600;
 const SOURCE: ShardId = ShardId(1);
 const TARGET: ShardId = ShardId(3);
-/// A hold may stand so long; see `hold_max` of the model, and time for a machine under load.
+/// Maximum duration of a hold: the model's `hold_max` plus slack for a loaded machine.
 const TAKEN_BACK: Duration = Duration::from_millis(2_500);
 
 fn slots() -> Units {
@@ -39,7 +39,7 @@ fn in_units(id: u64) -> bool {
     slots().contains(&key, &types)
 }
 
-/// Ids that move.
+/// Returns the ids of the rows that move.
 fn moving() -> Vec<u64> {
     (0..ROWS).filter(|id| in_units(*id)).collect()
 }
@@ -61,7 +61,7 @@ async fn start() -> Result<Bench> {
     Ok(bench)
 }
 
-/// Clients that check every answer.
+/// Clients that verify every result.
 struct Clients {
     stop: Shutdown,
     increments: Arc<AtomicU64>,
@@ -71,7 +71,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Six of them over both proxies; each changes rows of its own.
+    /// Starts six clients over both proxies; each updates its own rows.
     fn start(bench: &Bench) -> Self {
         let mut clients = Self {
             stop: Shutdown::new(),
@@ -181,8 +181,8 @@ impl Client {
     }
 }
 
-/// What the source was asked about the table since its log was emptied, that is not about
-/// single rows of others.
+/// Returns the source's logged queries on the table since the log was cleared, except those for
+/// single rows outside the units.
 async fn met(source: &mut Conn) -> Result<Vec<String>> {
     let read = "SELECT CONVERT(argument USING utf8mb4) FROM mysql.general_log \
                 WHERE argument LIKE '%d.h%' AND argument NOT LIKE '%general_log%'";
@@ -194,8 +194,8 @@ async fn met(source: &mut Conn) -> Result<Vec<String>> {
     Ok(all.into_iter().flatten().filter(|text| !is_other(text)).collect())
 }
 
-/// Holds the units, copies their rows and switches. False when the hold was taken back: it is
-/// to be tried again.
+/// Holds the units, copies their rows and cuts over. Returns false if the hold was released, in
+/// which case the caller retries.
 async fn cut_over(bench: &Bench, id: MoveId, source: &mut Conn) -> Result<bool> {
     let found = bench.found(id)?;
     let (from, to) = (found.owner(), found.stranger());
@@ -302,7 +302,7 @@ async fn a_hold_that_nobody_ends_is_taken_back_and_no_statement_fails() -> Resul
     .await
 }
 
-/// The state that the process list shows of a session.
+/// Returns a session's state in the process list.
 async fn state_of(other: &mut Conn, id: u32) -> Result<String> {
     let rows = sql::rows(other, "SHOW PROCESSLIST").await?;
     let own = rows.into_iter().find(|row| row[0] == id.to_string()).context("the session")?;

@@ -1,5 +1,5 @@
-//! Units on their way, moved by hand through the metadata service: what proxies make of rows of
-//! others, of holds and of switches. No mover runs here; the tests copy the rows themselves.
+//! Tests how proxies handle unowned rows, holds and cutovers. No mover runs: the tests drive moves
+//! through the metadata service and copy the rows themselves.
 
 mod full;
 mod holds;
@@ -20,7 +20,7 @@ use shardline_model::{
 use shardline_tests::{Cluster, ClusterConfig, sql, wait};
 use std::{sync::Arc, time::Duration};
 
-/// How long a proxy may take to follow the catalog.
+/// Timeout for a proxy to apply a catalog change.
 const FOLLOWS: Duration = Duration::from_secs(10);
 
 struct Bench {
@@ -46,7 +46,7 @@ impl Bench {
         self.table(name)?.group(&self.meta.catalog()).cloned().context("its group")
     }
 
-    /// Begins a move of units that one shard owns, and waits until every proxy knows.
+    /// Starts a move of one shard's units and waits until every proxy has seen it.
     async fn begin(&self, table: &str, units: Units, from: u32, to: u32) -> Result<MoveId> {
         let state = JobState {
             phase: JobPhase::Failed,
@@ -94,12 +94,12 @@ impl Bench {
         Ok(())
     }
 
-    /// A connection to a shard's server.
+    /// Connects directly to a shard's server.
     async fn shard(&self, shard: ShardId) -> Result<Conn> {
         self.cluster.shards[shard.0 as usize - 1].connect().await
     }
 
-    /// The condition for rows of the units in a table of the group.
+    /// Returns the predicate for the units' rows in a table of the group.
     fn condition(&self, table: &str, units: &Units) -> Result<String> {
         let table = self.table(table)?;
         Ok(predicate::units_sql(units, &table.key_types()?, &table.key_column_names()))

@@ -1,6 +1,6 @@
-//! Rows of others are never seen: the same statements through a proxy, while shards hold copies
-//! that they do not own and that are wrong on purpose, and on one server that holds the
-//! right rows alone.
+//! Tests that unowned rows are never visible. The same statements run through a proxy, while shards
+//! hold deliberately wrong copies of rows they do not own, and on a single server with only the
+//! correct rows.
 
 use super::Bench;
 use anyhow::{Context, Result, ensure};
@@ -173,7 +173,7 @@ async fn write_all(proxy: &mut Conn, single: &mut Conn) -> Result<()> {
     Ok(())
 }
 
-/// Rows of the units on a shard, as they are there.
+/// Reads the units' rows directly from a shard.
 async fn strangers(
     bench: &Bench,
     tables: &[&str],
@@ -189,7 +189,7 @@ async fn strangers(
     Ok(all)
 }
 
-/// Makes the rows of others wrong, so that none can hide.
+/// Corrupts the unowned rows, so that any leak changes a result.
 async fn spoil(bench: &Bench, tables: &[&str], units: &Units, on: ShardId) -> Result<()> {
     for table in tables {
         let condition = bench.condition(table, units)?;

@@ -1,4 +1,4 @@
-//! The HTTP API: what it answers about shards and jobs. Whom it refuses is in `api`.
+//! Tests the HTTP API's responses about shards and jobs. The API suite covers access control.
 
 use crate::api::http::Caller;
 use anyhow::{Result, ensure};

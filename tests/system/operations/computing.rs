@@ -1,4 +1,4 @@
-//! Servers that have no rows: statements over several shards bring theirs there.
+//! Tests compute nodes: servers that own no rows and run cross-shard statements.
 
 use super::{ends_with, json};
 use anyhow::{Result, ensure};
@@ -10,7 +10,7 @@ use std::time::Duration;
 const JOIN: &str = "SELECT c.name, COUNT(*), SUM(a.v + b.v) FROM d.a JOIN d.b ON b.a = a.id JOIN d.c ON c.id = b.c \
                     GROUP BY c.name ORDER BY c.name";
 
-/// Tables that the connections of a server have made for themselves.
+/// Returns the number of temporary tables created on a server.
 async fn made(server: &mut Conn) -> Result<u64> {
     let rows = sql::rows(server, "SHOW GLOBAL STATUS LIKE 'Com_create_temporary_table'").await?;
     Ok(rows[0][1].parse()?)

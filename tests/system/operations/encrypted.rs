@@ -1,4 +1,4 @@
-//! Rows move between servers that encrypt their binary logs.
+//! Tests moving rows between servers that encrypt their binary logs.
 
 use super::{check, ends_with, json};
 use anyhow::{Result, ensure};

@@ -1,4 +1,4 @@
-//! A cluster under load grows by a shard, and shrinks again.
+//! Tests adding a shard to a cluster under load, and removing one.
 
 use super::{check, ends_with, json};
 use anyhow::{Result, ensure};
@@ -6,10 +6,10 @@ use shardline_model::placement::Placement;
 use shardline_tests::{UpCluster, sql, timing};
 use std::{fs, path::Path};
 
-/// Long enough for a machine under load.
+/// Timeout in seconds, generous enough for a loaded machine.
 const LIMIT_S: &str = "300";
 
-/// Nothing of the demo's load has gone wrong.
+/// Checks that the demo's workload has had no errors.
 fn load_is_happy(cluster: &UpCluster) -> Result<()> {
     let dir = cluster.dir();
     let log = fs::read_to_string(dir.parent().unwrap_or(Path::new("/")).join("up.log"))?;

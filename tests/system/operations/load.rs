@@ -1,14 +1,14 @@
-//! Plans by the load that proxies have seen, each its own.
+//! Tests load-based rebalancing plans, which combine the statistics of all proxies.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;
 use shardline_tests::{Cluster, ClusterConfig, server, sql};
 use std::collections::BTreeMap;
 
-/// Keys of the first shard that everybody wants.
+/// Number of hot keys on the first shard.
 const HOT: usize = 8;
 
-/// What a plan is told to do to the load: now and then.
+/// Returns a plan's load figures: current and predicted.
 async fn foretold(client: &mut Conn, call: &str) -> Result<BTreeMap<String, (f64, f64)>> {
     let mut told = BTreeMap::new();
     for row in sql::rows(client, call).await? {

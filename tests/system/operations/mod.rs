@@ -1,5 +1,5 @@
-//! What operators do: shards that come and go, data that is moved between them, jobs that are steered, by
-//! the command line, by the API and in SQL, on a cluster as `shardline up` makes it.
+//! Tests operator tasks on a `shardline up` cluster: adding and removing shards, moving data and
+//! controlling jobs, through the CLI, the API and SQL.
 
 mod api;
 mod collations;
@@ -21,7 +21,7 @@ use serde_json::Value;
 use shardline_tests::{UpCluster, rows, up::run_shardline};
 use std::{collections::BTreeMap, process::Output};
 
-/// Runs `shardline WORDS --dir <the cluster's>` to its end.
+/// Runs `shardline WORDS --dir <the cluster's>` to completion.
 async fn shardline(cluster: &UpCluster, words: &[&str]) -> Result<Output> {
     let dir = cluster.dir();
     let mut all: Vec<std::ffi::OsString> = words.iter().map(Into::into).collect();
@@ -33,7 +33,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned()
 }
 
-/// The same, which ends with a code.
+/// Runs a `shardline` command that must exit with `code`, and returns its output.
 pub(crate) async fn ends_with(cluster: &UpCluster, code: i32, words: &[&str]) -> Result<String> {
     let output = shardline(cluster, words).await?;
     let said = text(&output);
@@ -41,7 +41,7 @@ pub(crate) async fn ends_with(cluster: &UpCluster, code: i32, words: &[&str]) ->
     Ok(said)
 }
 
-/// The same, which is done and tells something in JSON.
+/// Runs a `shardline` command that must succeed, and returns its JSON output.
 pub(crate) async fn json(cluster: &UpCluster, words: &[&str]) -> Result<Value> {
     let mut words = words.to_vec();
     words.extend(["-o", "json"]);
@@ -50,7 +50,7 @@ pub(crate) async fn json(cluster: &UpCluster, words: &[&str]) -> Result<Value> {
     serde_json::from_slice(&output.stdout).with_context(|| text(&output))
 }
 
-/// Each row of these tables is on its owner and nowhere else; how many there are.
+/// Checks that each row of these tables is only on its owner. Returns the row counts.
 async fn check(cluster: &UpCluster, database: &str, tables: &[&str]) -> Result<Vec<u64>> {
     let catalog = cluster.catalog().await?;
     let mut shards: BTreeMap<String, Conn> = BTreeMap::new();

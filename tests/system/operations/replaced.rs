@@ -1,4 +1,4 @@
-//! Primaries are replaced while rows are on their way between them.
+//! Tests replacing primaries while rows are moving between them.
 
 use super::{check, ends_with, json};
 use anyhow::{Result, ensure};

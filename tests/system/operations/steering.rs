@@ -1,4 +1,4 @@
-//! Plans and jobs are made, steered and shown, by every way there is.
+//! Tests creating, controlling and viewing plans and jobs through every interface.
 
 use super::{check, ends_with, json};
 use anyhow::{Result, ensure};
@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 const LIMIT_S: &str = "120";
 
-/// Two shards with a table of each function.
+/// Starts two shards with one table for each sharding function.
 async fn start() -> Result<(UpCluster, Conn)> {
     let cluster = UpCluster::start(&["--shards", "2"], None).await?;
     let mut client = cluster.connect().await?;
@@ -156,7 +156,7 @@ async fn a_byte_that_somebody_has_changed_is_found_and_named() -> Result<()> {
     Ok(())
 }
 
-/// A client whose every statement takes long, as long as it lives.
+/// Starts a client that runs only slow statements.
 fn slow_client(mut client: Conn) -> JoinHandle<Result<()>> {
     tokio::spawn(async move {
         loop {

@@ -1,5 +1,5 @@
-//! Whole tables on their way: their jobs are seen and steered like all others, and single ones leave a shard
-//! that is drained.
+//! Tests whole-table jobs: they are listed and controlled like other jobs, and single tables leave
+//! a drained shard.
 
 use super::{check, ends_with, json};
 use anyhow::{Context, Result, ensure};

@@ -1,4 +1,4 @@
-//! What proxies have seen of statements is shown for all of them, by each.
+//! Tests that every proxy reports statement statistics aggregated over all proxies.
 
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;

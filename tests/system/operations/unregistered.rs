@@ -1,4 +1,4 @@
-//! Tables that a shard's server has and the catalog does not.
+//! Tests tables that exist on a shard's server but not in the catalog.
 
 use super::{ends_with, json};
 use anyhow::{Result, ensure};

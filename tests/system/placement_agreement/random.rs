@@ -24,7 +24,7 @@ impl Random {
         from[usize::try_from(self.below(from.len() as u64)).unwrap_or_default()]
     }
 
-    /// Numbers of every magnitude between the bounds, the bounds among them.
+    /// Generates integers of every magnitude in `min..=max`, including the bounds.
     fn integer(&mut self, min: i128, max: i128) -> i128 {
         let bits = u32::try_from(self.below(65)).unwrap_or_default();
         let magnitude = i128::from(self.next().checked_shr(64 - bits).unwrap_or(0));

@@ -1,4 +1,4 @@
-//! The command line clients over compressed connections, with TLS and without.
+//! Tests the command-line clients over compressed connections, with and without TLS.
 
 use crate::replay::dump::{Target, run};
 use anyhow::{Context, Result, ensure};
@@ -8,7 +8,7 @@ use std::{
     process::Stdio,
 };
 
-/// Rows that compress well and rows that do not, more than one frame of each.
+/// Produces compressible and incompressible rows, more than one frame of each.
 const STATEMENT: &str = "CREATE DATABASE IF NOT EXISTS d; DROP TABLE IF EXISTS d.t; \
     CREATE TABLE d.t (id INT PRIMARY KEY, v LONGTEXT) SHARD BY HASH (id); \
     INSERT INTO d.t VALUES (1, REPEAT('shard ', 100000)), (2, 'x'), (3, REPEAT('y', 49)); \

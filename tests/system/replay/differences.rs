@@ -1,27 +1,27 @@
-//! The differences between a plain server and Shardline, and the published list that has to name each of them.
+//! Classifies differences from a plain server and checks each against the published list.
 
 use crate::replay::peer::Shape;
 use anyhow::{Context, Result};
 use std::{fmt, fs};
 
-/// Where the list is published: the table behind this heading.
+/// The page that publishes the list, as the table below `HEADING`.
 const PAGE: &str = "docs/clients.md";
 const HEADING: &str = "## Differences";
-/// Stands for any text in a listed statement.
+/// The wildcard in a listed statement.
 const ANY: char = '…';
 
 /// How an answer differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// Shardline refuses it, or has another error.
+    /// Shardline rejects the statement or returns a different error.
     Error(u16),
-    /// Only the plain server has an error.
+    /// Only the plain server returns an error.
     NoError,
     /// The columns' names or types.
     Columns,
     /// The number of rows.
     Rows,
-    /// The number of changed rows.
+    /// The number of affected rows.
     Count,
     /// The number or kind of results.
     Results,
@@ -40,7 +40,7 @@ impl fmt::Display for Way {
     }
 }
 
-/// How Shardline's answer differs from a plain server's.
+/// Classifies how Shardline's answer differs from a plain server's, if it does.
 pub(crate) fn way(plain: &[Shape], sharded: &[Shape]) -> Option<Way> {
     plain.iter().zip(sharded).find_map(|(plain, sharded)| of_one(plain, sharded)).or_else(|| {
         let as_many = plain.len() == sharded.len();
@@ -89,7 +89,7 @@ impl fmt::Display for Listed {
     }
 }
 
-/// The published list.
+/// Reads the published list.
 pub(crate) fn listed() -> Result<Vec<Listed>> {
     let path = shardline_tests::checkout().join(PAGE);
     let page = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
@@ -117,7 +117,7 @@ pub(crate) fn is_listed(list: &mut [Listed], statement: &str, way: Way) -> bool 
     }
 }
 
-/// Whether a text has the pattern's pieces in their order.
+/// Whether a text matches a wildcard pattern.
 fn fits(pattern: &str, text: &str) -> bool {
     let mut pieces = pattern.split(ANY);
     let first = pieces.next().unwrap_or_default();

@@ -1,5 +1,6 @@
-//! Dumps through the proxy: back into an empty cluster, where the tables are spread as before, and into a plain
-//! server; one consistent point over all shards; and a plain server's dump, spread by the rules of `cluster.yaml`.
+//! Tests dumps through the proxy: restoring into an empty cluster (sharding is preserved) and into
+//! a plain server, consistency across shards, and sharding a plain server's dump by the rules in
+//! `cluster.yaml`.
 
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -17,7 +18,7 @@ use std::{
 };
 use tokio::process::Command;
 
-/// How long a tool may take.
+/// Timeout for a tool.
 const LIMIT: Duration = Duration::from_secs(120);
 const TABLES: [&str; 4] = ["customers", "orders", "countries", "notes"];
 const CUSTOMERS: u32 = 120;
@@ -33,7 +34,7 @@ const SCHEMA: [&str; 6] = [
     "CREATE TABLE notes (id INT AUTO_INCREMENT PRIMARY KEY, body TEXT)",
 ];
 
-/// Where a tool connects.
+/// Connection parameters of a tool.
 #[derive(Clone, Copy)]
 pub(crate) struct Target<'a> {
     port: u16,
@@ -58,7 +59,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Runs a tool to its end: what it printed, or what it says is wrong.
+/// Runs a tool to completion. Returns its output, or its error output as the error.
 pub(crate) async fn run(
     program: &Path,
     target: Target<'_>,
@@ -109,7 +110,6 @@ async fn fill(connection: &mut Conn) -> Result<()> {
     sql::run(connection, &statements).await
 }
 
-/// All rows of all tables.
 async fn contents(connection: &mut Conn) -> Result<Vec<Vec<Vec<String>>>> {
     let mut all = Vec::new();
     sql::run(connection, &["SET time_zone = '+00:00', NAMES utf8mb4"]).await?;
@@ -130,7 +130,7 @@ async fn same_on(expected: &[Vec<Vec<String>>], connection: &mut Conn) -> Result
     Ok(())
 }
 
-/// How each table is spread.
+/// Returns each table's distribution type.
 async fn kinds(cluster: &UpCluster) -> Result<Vec<&'static str>> {
     let catalog = cluster.catalog().await?;
     let kind = |name: &&str| match catalog.table("shop", name).map(|table| &table.kind) {
@@ -202,7 +202,7 @@ async fn dump_and_restore(program: &Path, ways: &[&[&str]]) -> Result<()> {
     Ok(())
 }
 
-/// Moves money until it is told to stop.
+/// Runs transfers until stopped.
 async fn transfer(mut connection: Conn, stop: Arc<AtomicBool>) -> Result<u64> {
     let mut done = 0;
     while !stop.load(Ordering::Relaxed) {

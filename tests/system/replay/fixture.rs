@@ -1,14 +1,14 @@
-//! The captured statements, and what was there before the first of them.
+//! The captured client statements and the schema they expect.
 
 use anyhow::{Context, Result, bail};
 
-/// `client`, `command` and `statement` of each line, with tabs between.
+/// Tab-separated lines of `client`, `command` and `statement`.
 const STATEMENTS: &str = include_str!("../../../router/testdata/client-statements.tsv");
 /// The clients that work in `dj`; the others begin in `shop`.
 const IN_DJ: [&str; 4] = ["Django", "TypeORM", "Knex", "ActiveRecord"];
 
-/// What the clients found: a shop of two tables with a view, a trigger and a procedure, and databases to fill.
-/// The sharding is in comments that a plain server does not execute.
+/// The initial schema: a shop with two tables, a view, a trigger and a procedure, and empty
+/// databases. Sharding clauses are in comments that a plain server does not execute.
 pub(crate) const SET_UP: [&str; 13] = [
     "CREATE DATABASE shop DEFAULT CHARACTER SET latin1",
     "CREATE DATABASE dj DEFAULT CHARACTER SET latin1",
@@ -30,7 +30,7 @@ pub(crate) const SET_UP: [&str; 13] = [
     "CREATE TABLE s_plain (id INT NOT NULL PRIMARY KEY)",
 ];
 
-/// What a client sends.
+/// The type of a captured command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Query,
@@ -57,13 +57,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Where its connection begins.
+    /// Returns the client's initial default database.
     pub(crate) fn database(&self) -> &'static str {
         if IN_DJ.iter().any(|name| self.name.starts_with(name)) { "dj" } else { "shop" }
     }
 }
 
-/// All of them, in order.
+/// Returns all captured clients, in order.
 pub(crate) fn clients() -> Result<Vec<Client>> {
     let mut clients: Vec<Client> = Vec::new();
     for line in STATEMENTS.lines().filter(|line| !line.starts_with('#')).skip(1) {
@@ -92,7 +92,7 @@ fn kind(name: &str) -> Result<Kind> {
     })
 }
 
-/// The database of `app@127.0.0.1 on dj using TCP/IP`.
+/// Extracts the database from text like `app@127.0.0.1 on dj using TCP/IP`.
 pub(crate) fn database_of(text: &str) -> Result<&str> {
     let (_, rest) = text.split_once(" on ").with_context(|| format!("no database: {text}"))?;
     Ok(rest.split(' ').next().unwrap_or(rest))

@@ -1,13 +1,13 @@
-//! Locks by name and on tables, between sessions of two proxies.
+//! Tests named locks and table locks between sessions on two proxies.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, sql};
 use std::time::Duration;
 
-/// How long a statement that has to wait is watched.
+/// How long a statement that should block is observed.
 const WAITS: Duration = Duration::from_millis(700);
-/// How long one may take that has not to wait.
+/// Timeout for a statement that should not block.
 const LIMIT: Duration = Duration::from_secs(90);
 
 async fn cluster() -> Result<Cluster> {
@@ -25,7 +25,7 @@ async fn cluster() -> Result<Cluster> {
     Ok(cluster)
 }
 
-/// A statement of another session, which is under way until it is waited for.
+/// Starts a statement in the background on another session.
 fn begin(mut connection: Conn, statement: &'static str) -> tokio::task::JoinHandle<Result<Conn>> {
     tokio::spawn(async move {
         let done = tokio::time::timeout(LIMIT, connection.query_drop(statement)).await;

@@ -1,6 +1,6 @@
-//! What clients and tools of many kinds send, replayed in order on one MariaDB and through Shardline with three
-//! shards: the same success or error number, the same columns, the same number of rows, but for the differences
-//! that `docs/clients.md` lists. Not here: what the clients make of the answers; their drivers do that beside.
+//! Replays statements captured from many clients and tools on one MariaDB server and on three
+//! shards. Error numbers, columns and row counts must match, except for the published differences.
+//! How clients interpret the responses is left to the driver tests.
 
 mod compressed;
 mod differences;
@@ -17,12 +17,12 @@ use peer::{Peer, Shape, USER};
 use shardline_tests::{Server, UpCluster, sql};
 use std::time::Duration;
 
-/// How long one statement may take.
+/// Timeout for one statement.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long a statement has run when it is killed.
+/// How long a statement runs before it is killed.
 const BEFORE_KILL: Duration = Duration::from_millis(300);
 
-/// One side.
+/// One side of the comparison: the plain server or the cluster.
 struct Side {
     port: u16,
     peer: Peer,
@@ -58,7 +58,7 @@ impl Side {
         }
     }
 
-    /// The statement before this one once more, killed by another connection: both answers.
+    /// Reruns the previous statement and kills it from another connection; returns both answers.
     async fn kill(&mut self) -> Result<Vec<Shape>> {
         let mut other = Peer::connect(self.port, None).await?;
         let (last, number) = (self.last, self.peer.number());
@@ -73,7 +73,7 @@ impl Side {
     }
 }
 
-/// The same on both sides.
+/// Replays statements on both sides.
 struct Replay {
     plain: Side,
     sharded: Side,

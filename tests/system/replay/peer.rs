@@ -1,4 +1,4 @@
-//! One connection that sends commands as a client does and keeps the shape of what comes back.
+//! A raw protocol connection that sends client commands and records the shape of each response.
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Bytes, BytesMut};
@@ -13,9 +13,9 @@ use shardline_wire::{
 };
 use std::fmt;
 
-/// Who connects; without a password, so that a change of user needs no challenge.
+/// The test user. It has no password, so COM_CHANGE_USER needs no challenge.
 pub(crate) const USER: &str = "app";
-/// More packets than any answer here has.
+/// Upper bound on the number of packets in a response.
 const PACKETS_MAX: usize = 200_000;
 
 /// A column as its client sees it.
@@ -43,24 +43,23 @@ impl From<ColumnDefinition> for Column {
 /// One result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// It worked, with so many rows changed.
+    /// Success, with the number of affected rows.
     Done { affected: u64 },
-    /// Rows.
+    /// A result set.
     Rows { columns: Vec<Column>, rows: usize },
     /// A line of text.
     Text,
-    /// It failed.
+    /// An error.
     Error { number: u16, message: String },
 }
 
-/// A session.
 pub(crate) struct Peer {
     backend: Backend,
     statement: u32,
 }
 
 impl Peer {
-    /// Connects with TCP.
+    /// Connects over TCP.
     pub(crate) async fn connect(port: u16, database: Option<&str>) -> Result<Self> {
         let mut options = ConnectOptions::new(Address::Tcp("127.0.0.1".into(), port), USER);
         options.database = database.map(str::to_owned);
@@ -69,7 +68,7 @@ impl Peer {
         Ok(Self { backend, statement: 0 })
     }
 
-    /// The number that KILL takes.
+    /// Returns the connection id, as used by KILL.
     pub(crate) fn number(&self) -> u32 {
         self.backend.connection_id
     }
@@ -91,7 +90,7 @@ impl Peer {
         Ok(self.backend.connection.read_packet().await?)
     }
 
-    /// A statement's text: a shape for each of its results.
+    /// Sends COM_QUERY and returns the shape of each result.
     pub(crate) async fn query(&mut self, sql: &str) -> Result<Vec<Shape>> {
         self.command(Command::Query(sql.as_bytes())).await?;
         self.results().await
@@ -148,7 +147,7 @@ impl Peer {
         Ok(vec![self.short(&packet)?.0])
     }
 
-    /// COM_STMT_PREPARE, and COM_STMT_EXECUTE with a `1` for each parameter: the statement's shape and its result's.
+    /// Prepares and executes with `1` for each parameter. Returns the shapes of both responses.
     pub(crate) async fn prepare(&mut self, sql: &str) -> Result<Vec<Shape>> {
         self.command(Command::StmtPrepare(sql.as_bytes())).await?;
         let packet = self.read().await?;
@@ -171,7 +170,7 @@ impl Peer {
         Ok(shapes)
     }
 
-    /// COM_STMT_RESET of what was prepared last.
+    /// Sends COM_STMT_RESET for the last prepared statement.
     pub(crate) async fn reset_statement(&mut self) -> Result<Vec<Shape>> {
         self.command(Command::StmtReset(self.statement)).await?;
         self.results().await
@@ -209,7 +208,7 @@ impl Peer {
         bail!("too many rows")
     }
 
-    /// OK or an error, and whether another result follows.
+    /// Decodes an OK or ERR packet, and whether another result follows.
     fn short(&self, packet: &[u8]) -> Result<(Shape, bool)> {
         if packet.first() == Some(&response::ERR) {
             return Ok((error(packet)?, false));

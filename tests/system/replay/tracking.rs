@@ -1,4 +1,4 @@
-//! OK packets, with their session state changes, are those of one server.
+//! Tests that OK packets, including session state changes, match those of a single server.
 
 use super::{peer::USER, plain_server};
 use anyhow::{Result, ensure};

@@ -1,4 +1,5 @@
-//! Character sets whose characters hold quotes and backslashes: one server and a cluster take and give the same bytes.
+//! Tests multibyte character sets whose characters contain quote or backslash bytes: a single
+//! server and a cluster must store and return the same bytes.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
@@ -9,7 +10,7 @@ use shardline_tests::{Database, sql};
 const HONEST: &[u8] = b"\xd5\x5c";
 const MIDDLE: &[u8] = b"\xd6\xd0";
 
-/// Every character that is accepted is the one that the servers have there.
+/// Every accepted character is decoded as the servers decode it.
 #[tokio::test(flavor = "multi_thread")]
 async fn characters_are_those_of_the_servers() -> Result<()> {
     let database = Database::create(&[]).await?;
@@ -39,7 +40,7 @@ async fn characters_are_those_of_the_servers() -> Result<()> {
     Ok(())
 }
 
-/// A text with `H` and `M` as the two characters.
+/// Encodes text as GBK, replacing `H` and `M` with `HONEST` and `MIDDLE`.
 fn in_gbk(text: &str) -> Vec<u8> {
     let character = |byte: u8| match byte {
         b'~' => HONEST.to_vec(),

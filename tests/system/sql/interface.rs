@@ -1,4 +1,4 @@
-//! The offered interface against its record in `tests/formats/interface.txt`: nothing leaves it.
+//! Checks that nothing recorded in `tests/formats/interface.txt` leaves the public interface.
 //!
 //! `UPDATE_EXPECT=1` adds what is new to the record, and never removes a line.
 

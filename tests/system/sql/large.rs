@@ -1,4 +1,4 @@
-//! Statements of more than one packet.
+//! Tests statements that span more than one packet.
 
 use anyhow::{Result, ensure};
 use mysql_async::prelude::Queryable;

@@ -1,4 +1,4 @@
-//! LOAD DATA LOCAL INFILE: a client's file becomes the same rows, warnings and counts as on one server.
+//! Tests that LOAD DATA LOCAL INFILE gives the same rows, warnings and counts as a single server.
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Database, Server, sql};
 use std::time::Duration;
 
-/// What a statement did.
+/// The result of a LOAD DATA statement.
 #[derive(Debug, PartialEq)]
 struct Loaded {
     affected: u64,
@@ -21,7 +21,7 @@ async fn start() -> Result<(Database, Conn)> {
     Ok((database, client))
 }
 
-/// Sends a file, in packets that end anywhere.
+/// Supplies a file, split into packets at arbitrary offsets.
 fn offer(client: &mut Conn, text: impl Into<Bytes>) {
     let text: Bytes = text.into();
     let length = (text.len() / 7).clamp(1, 30_000);

@@ -1,4 +1,5 @@
-//! Procedures run over all shards as a session's own statements: in its transaction, by its rights, until it is killed.
+//! Tests that cross-shard procedures use the caller's transaction and privileges, and can be
+//! killed.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Row, prelude::Queryable};

@@ -1,11 +1,10 @@
-//! Writes that no shard can do by itself: while others write too, beyond their limits, and where
-//! foreign keys lead elsewhere. What they answer is compared in `tests/system/differential`.
+//! Tests staged writes: under concurrent writes, beyond their limits, and with foreign keys to
+//! other shards. The differential tests compare their responses.
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{Cluster, ClusterConfig, Database, sql};
 
-/// Rows of the table.
 const ROWS: i64 = 120;
 
 async fn create_tables(client: &mut Conn) -> Result<()> {

@@ -1,10 +1,11 @@
-//! Temporary tables are their session's alone, end with it, and end it when their server is lost.
+//! Tests that temporary tables are private to a session and dropped with it, and that losing their
+//! server ends the session.
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
 use shardline_tests::{Cluster, ClusterConfig, Database, sql};
 
-/// Shards that may have one.
+/// Number of shards that may hold a temporary table.
 const SHARDS: usize = 3;
 
 const SETUP: [&str; 2] = [
@@ -44,7 +45,7 @@ async fn nobody_meets_the_tables_of_another_session() -> Result<()> {
     Ok(())
 }
 
-/// On one server a view reads the table that it names, whatever a session has of that name.
+/// As on a single server, a temporary table does not shadow a table that a view reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_view_never_reads_a_temporary_table() -> Result<()> {
     let database = Database::create(&SETUP).await?;

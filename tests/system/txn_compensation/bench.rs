@@ -1,4 +1,4 @@
-//! One server that plays two shards (the anchor 1 and the branch 2), with the `_shardline` tables.
+//! A fixture in which one server with the `_shardline` tables acts as anchor (1) and branch (2).
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
@@ -28,7 +28,7 @@ pub(crate) const BRANCH: ShardId = ShardId(2);
 const BRANCHES: [ShardId; 1] = [BRANCH];
 pub(crate) const INCARNATION: Incarnation = Incarnation(5);
 
-/// The server and one proxy's compensation over it.
+/// The server and one proxy's compensation service for it.
 pub(crate) struct Bench {
     pub(crate) server: Server,
     pub(crate) family: Family,
@@ -65,7 +65,7 @@ fn catalog(server: &Server) -> Catalog {
     Catalog { shards: [shard(ANCHOR), shard(BRANCH)].into(), ..Catalog::default() }
 }
 
-/// Another proxy's compensation over the same server.
+/// Creates another proxy's compensation service for the same server.
 pub(crate) fn proxy(catalog: &Catalog) -> Compensation {
     let account = account();
     let account = BackendAccount { user: account.user, password: account.password };
@@ -75,13 +75,11 @@ pub(crate) fn proxy(catalog: &Catalog) -> Compensation {
 }
 
 impl Bench {
-    /// On MariaDB.
     pub(crate) async fn mariadb() -> Result<Self> {
         let tuning = ServerTuning { buffer_pool_mib: 64, ..ServerTuning::default() };
         Self::of(Server::start_with(tuning, 1).await?, Family::Mariadb).await
     }
 
-    /// On MySQL.
     pub(crate) async fn mysql() -> Result<Self> {
         let programs = mysql_programs()?;
         let options = vec!["--performance-schema=ON".to_owned()];
@@ -115,12 +113,12 @@ impl Bench {
         self.prepare(counter).await
     }
 
-    /// Decides that a transaction is aborted.
+    /// Records the abort decision for a transaction.
     pub(crate) async fn abort(&mut self, counter: u64) -> Result<()> {
         Ok(self.writer.query_drop(sql::abort(names(counter)).sql()).await?)
     }
 
-    /// Settles a branch and sees that nothing of it is left.
+    /// Resolves a branch and checks that nothing of it remains.
     pub(crate) async fn settle_whole(&mut self, counter: u64) -> Result<()> {
         let settled = self.proxy.settle(names(counter), BRANCH).await;
         ensure!(settled == Settlement::Done, "{settled:?}: {:#?}", self.proxy.stuck());
@@ -133,7 +131,7 @@ impl Bench {
         Ok(())
     }
 
-    /// All rows of a small table.
+    /// Returns all rows of a small table.
     pub(crate) async fn rows(&mut self, table: &str) -> Result<Vec<Vec<String>>> {
         run::rows(&mut self.writer, &format!("SELECT * FROM {table} ORDER BY 1")).await
     }

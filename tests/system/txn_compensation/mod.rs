@@ -1,4 +1,5 @@
-//! Compensation of branches on real servers: undone byte by byte, once, or left alone and reported.
+//! Tests branch compensation on real servers: rows are restored exactly and once, or are left
+//! unchanged and reported.
 
 mod bench;
 mod resolving;

@@ -1,4 +1,4 @@
-//! Scans and resolvers: what others left is brought to its end.
+//! Tests that scans and resolvers finish transactions abandoned by other proxies.
 
 use super::bench::{ANCHOR, BRANCH, Bench, INCARNATION, locks, names, proxy, xid};
 use anyhow::{Result, ensure};
@@ -68,7 +68,7 @@ async fn what_is_abandoned_is_resolved_on_mysql() -> Result<()> {
     abandoned(bench).await
 }
 
-/// A decision that hangs uncommitted is pushed aside, when its connection is its incarnation's own.
+/// A connection with an uncommitted decision is killed only if it is the incarnation's own.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_decision_that_hangs_is_killed() -> Result<()> {
     let mut bench = Bench::mariadb().await?;

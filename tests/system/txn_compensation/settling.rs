@@ -1,4 +1,4 @@
-//! Settling branches of aborted transactions.
+//! Tests resolving the branches of aborted transactions.
 
 use super::bench::{BRANCH, Bench, INCARNATION, names, proxy, xid};
 use crate::binlog::{random::Random, table::Table};
@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Instant};
 
 const ROUNDS: u64 = 25;
 
-/// Random statements over a table with every column type, in the open transaction.
+/// Runs random statements on a table of every column type, in the open transaction.
 async fn statements(writer: &mut Conn, table: &mut Table, random: &mut Random) -> Result<()> {
     for _ in 0..=random.below(5) {
         if random.below(5) == 0 {
@@ -161,7 +161,7 @@ async fn a_branch_that_comes_after_the_abort_does_not_commit() -> Result<()> {
     Ok(())
 }
 
-/// It is found in any file of the log, whatever clock its client had.
+/// A branch is found in any binlog file, regardless of its client's clock.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_searched_to_its_end() -> Result<()> {
     let mut bench = Bench::mariadb().await?;
@@ -180,12 +180,12 @@ async fn the_log_is_searched_to_its_end() -> Result<()> {
     Ok(())
 }
 
-/// The account of a proxy's writers.
+/// Returns the account that a proxy's writers use.
 fn ours() -> String {
     format!("shardline-{}", INCARNATION.0)
 }
 
-/// A connection of an account that is made for it.
+/// Creates an account and connects with it.
 async fn connect_as(bench: &mut Bench, user: &str) -> Result<Conn> {
     let statements = [
         format!("CREATE USER IF NOT EXISTS '{user}'@'localhost'"),
@@ -235,7 +235,7 @@ async fn a_proxys_writer_in_the_way_is_killed_on_mysql() -> Result<()> {
     writers_in_the_way(bench).await
 }
 
-/// InnoDB shows an old state to whoever asks too often: many who ask at once must not.
+/// InnoDB returns stale lock data if polled too often; concurrent resolvers must avoid that.
 #[tokio::test(flavor = "multi_thread")]
 async fn writers_in_the_way_of_many_are_found_by_all() -> Result<()> {
     const MANY: u64 = 8;
@@ -267,7 +267,7 @@ async fn writers_in_the_way_of_many_are_found_by_all() -> Result<()> {
     bench.nothing_left().await
 }
 
-/// A log that is gone is no reason to guess.
+/// A purged binlog is reported rather than guessed around.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purged_log_is_said() -> Result<()> {
     let mut bench = Bench::mariadb().await?;

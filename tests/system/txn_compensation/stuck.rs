@@ -1,4 +1,5 @@
-//! Rows that somebody has changed around the proxies: nothing is overwritten, and an operator decides.
+//! Tests stuck branches, whose rows were changed directly on a shard: nothing is overwritten, and
+//! an operator decides.
 
 use super::bench::{BRANCH, Bench, names, xid};
 use anyhow::{Result, ensure};
@@ -6,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use shardline_tests::sql as run;
 use shardline_txn::{outcome::Settlement, sql};
 
-/// A branch that changes four rows, twice one of them, of which another has changed two since.
+/// Creates a branch that changes four rows (one twice), two of which are then changed directly.
 async fn stuck_branch(bench: &mut Bench) -> Result<()> {
     let setup = [
         "CREATE OR REPLACE TABLE d.t (id INT PRIMARY KEY, u VARCHAR(20) UNIQUE, n INT)",

@@ -1,4 +1,4 @@
-//! Foreign keys to a broadcast table, whose rows every shard may have to take back.
+//! Tests foreign keys to a broadcast table, whose rows every shard may have to compensate.
 
 use super::Bank;
 use anyhow::{Result, ensure};

@@ -1,5 +1,5 @@
-//! The level `strict`: what its reads show, and for how long writers are held up, also when proxies are
-//! stopped or die while a barrier stands.
+//! Tests the `strict` level: what its reads see and how long writers are blocked, including when
+//! proxies pause or crash during a barrier.
 
 use super::{BEGIN_WITH, Bank, SOON, TOTAL, load, number_of, total, value_of};
 use anyhow::{Context, Result, ensure};
@@ -13,13 +13,13 @@ use shardline_tests::{
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// How long writers may be held up by one barrier, with room for a busy machine: it is taken away
-/// after half a second.
+/// Maximum time that one barrier may block writers. A barrier is released after 500 ms; the rest is
+/// slack for a loaded machine.
 const HELD_MAX: Duration = Duration::from_millis(1_500);
 const LOAD: Duration = Duration::from_secs(5);
 const STRICT: &str = "SET shardline_read_consistency = strict";
 
-/// How long statements took.
+/// Statement latencies.
 #[derive(Debug, Default)]
 struct Times(Vec<Duration>);
 
@@ -46,8 +46,8 @@ impl Times {
     }
 }
 
-/// Counts up: first on a key of the one shard by the first proxy, then on a key of the other by the
-/// second, each by a statement of its own.
+/// Increments a counter on the first shard through the first proxy, then one on the second shard
+/// through the second proxy, each in autocommit mode.
 async fn count_up(bank: &Bank, stop: &Shutdown) -> Result<JoinHandle<Result<Times>>> {
     let mut clients = [bank.cluster.connect(0).await?, bank.cluster.connect(1).await?];
     let (keys, stop) = (counters(bank), stop.clone());
@@ -71,8 +71,8 @@ fn counters(bank: &Bank) -> [i64; 2] {
     [0, 1].map(|shard| *bank.keys[shard].last().unwrap_or(&0))
 }
 
-/// Two clients that want the same row, one in transactions and one without: whoever waits for the
-/// row waits for a COMMIT.
+/// Starts two clients that contend for one row, one in transactions and one in autocommit mode, so
+/// that waiting for the row means waiting for a COMMIT.
 async fn contend(bank: &Bank, stop: &Shutdown) -> Result<Vec<JoinHandle<Result<Times>>>> {
     let key = bank.keys[0][bank.keys[0].len() - 2];
     let update = format!("UPDATE d.t SET v = v WHERE id = {key}");
@@ -97,7 +97,7 @@ async fn contend(bank: &Bank, stop: &Shutdown) -> Result<Vec<JoinHandle<Result<T
     Ok(clients)
 }
 
-/// Both counters, and the sum of all other keys, by one statement.
+/// Reads both counters and the sum of all other keys in one statement.
 async fn look(client: &mut Conn, [first, second]: [i64; 2]) -> Result<(i64, i64, i64)> {
     let read = format!(
         "SELECT SUM(IF(id = {first}, v, 0)), SUM(IF(id = {second}, v, 0)), \
@@ -107,7 +107,7 @@ async fn look(client: &mut Conn, [first, second]: [i64; 2]) -> Result<(i64, i64,
     Ok(row)
 }
 
-/// The same by one key after the other, in one transaction.
+/// Like `look`, but with point reads in one transaction.
 async fn look_by_key(client: &mut Conn, [first, second]: [i64; 2]) -> Result<(i64, i64, i64)> {
     client.query_drop("BEGIN").await?;
     // The second counter first: without a snapshot of one moment the first would be ahead.
@@ -193,7 +193,7 @@ async fn strict_reads_are_of_one_moment_under_load_on_mysql() -> Result<()> {
     order_and_totals(&mysql_programs()?).await
 }
 
-/// A moment passes between the two snapshots. What is left over at `atomic` then is not at `strict`.
+/// A delay between the two snapshots reorders writes at `atomic`, but not at `strict`.
 #[tokio::test(flavor = "multi_thread")]
 async fn strict_reads_see_single_shard_writes_in_order() -> Result<()> {
     let mut bank = Bank::start(&programs()?).await?;
@@ -222,7 +222,7 @@ async fn strict_reads_see_single_shard_writes_in_order() -> Result<()> {
     Ok(())
 }
 
-/// Snapshots that take longer than commits may be held up do not count.
+/// Snapshots that take longer than a barrier may block commits are discarded.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_strict_read_that_takes_too_long_gives_up() -> Result<()> {
     let mut bank = Bank::start(&programs()?).await?;
@@ -241,7 +241,7 @@ async fn a_strict_read_that_takes_too_long_gives_up() -> Result<()> {
     Ok(())
 }
 
-/// The proxy that asked for a barrier dies while it stands.
+/// The proxy that requested a barrier crashes while the barrier is active.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_barrier_whose_asker_dies_is_taken_away() -> Result<()> {
     for fault in ["barrier.after_raise=crash", "barrier.before_end=crash"] {
@@ -278,7 +278,7 @@ async fn a_barrier_whose_asker_dies_is_taken_away() -> Result<()> {
     Ok(())
 }
 
-/// A proxy that is stopped follows no barrier: there is none until it goes on or is cut off.
+/// A paused proxy acknowledges no barrier, so none succeeds until it resumes or is fenced.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_proxy_holds_nobody_up_for_long() -> Result<()> {
     let bank = Bank::start(&programs()?).await?;
@@ -327,7 +327,7 @@ async fn a_stopped_proxy_holds_nobody_up_for_long() -> Result<()> {
     Ok(())
 }
 
-/// A branch of an aborted transaction that cannot be undone hinders those alone who read its keys.
+/// A stuck branch of an aborted transaction blocks only reads of its keys.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stuck_branch_hinders_reads_of_its_keys_alone() -> Result<()> {
     let mut bank = Bank::start(&programs()?).await?;

@@ -1,4 +1,4 @@
-//! Users, roles and tokens.
+//! Endpoints for console users, roles and API tokens.
 
 use super::Empty;
 use crate::{
@@ -22,99 +22,98 @@ use std::sync::Arc;
 
 const ACCESS: Rule = Rule::Any(&[Scope::Access]);
 const ACCESS_OR_AUDIT: Rule = Rule::Any(&[Scope::Access, Scope::Audit]);
-/// The longest life of a token.
+/// Maximum token lifetime, in days.
 const TOKEN_DAYS_MAX: u64 = 3_650;
 
-/// A user.
+/// A console user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UserView {
-    /// The name.
+    /// User name.
     pub name: String,
-    /// What the user is.
+    /// Role: `viewer`, `operator`, `dba`, `admin` or `auditor`.
     pub role: String,
-    /// When the user was made.
+    /// Creation time, in Unix seconds.
     pub created_unix_s: u64,
-    /// Whether the user is kept out.
+    /// Whether the user is disabled.
     pub disabled: bool,
     /// Whether the user can log in with a password.
     pub has_password: bool,
 }
 
-/// A user that is to be made.
+/// A request to create a console user.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct UserRequest {
-    /// The name.
+    /// User name.
     pub name: String,
-    /// `viewer`, `operator`, `dba`, `admin` or `auditor`.
+    /// Role: `viewer`, `operator`, `dba`, `admin` or `auditor`.
     pub role: String,
-    /// The password.
+    /// Password: at least 12 characters and at most 256 bytes.
     pub password: String,
 }
 
-/// What is to change of a user. What is not named stays.
+/// A request to update a console user. Omitted fields are unchanged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct UserChange {
-    /// Another role.
+    /// New role.
     pub role: Option<String>,
-    /// Another password.
+    /// New password.
     pub password: Option<String>,
-    /// Whether the user is kept out.
+    /// Whether to disable the user.
     pub disabled: Option<bool>,
 }
 
-/// A role.
+/// A role and its scopes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RoleView {
-    /// Its name.
+    /// Role name.
     pub name: String,
-    /// What it allows.
+    /// Scopes that the role grants.
     pub scopes: Vec<String>,
 }
 
-/// A token.
+/// An API token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenView {
-    /// What it is called by.
+    /// Token id.
     pub id: String,
-    /// What it is for.
+    /// Name that describes the token's purpose.
     pub name: String,
-    /// Whose it is.
+    /// User who owns the token.
     pub user: String,
-    /// What it allows.
+    /// Scopes that the token grants.
     pub scopes: Vec<String>,
-    /// When it was made.
+    /// Creation time, in Unix seconds.
     pub created_unix_s: u64,
-    /// When it ends.
+    /// Expiry time, in Unix seconds; null if the token never expires.
     pub expires_unix_s: Option<u64>,
-    /// The secret, told once.
+    /// The secret. Returned only when the token is created.
     pub secret: Option<String>,
 }
 
-/// A token that is to be made.
+/// A request to create an API token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TokenRequest {
-    /// What it is for.
+    /// Name that describes the token's purpose.
     pub name: String,
-    /// What it allows.
+    /// Scopes to grant; at least one.
     pub scopes: Vec<String>,
-    /// How long it lasts; for ever when not named.
+    /// Lifetime in days, from 1 to 3650. If omitted, the token never expires.
     pub days: Option<u64>,
-    /// Whose it is; oneself when not named.
+    /// User who will own the token. Defaults to the caller.
     pub user: Option<String>,
 }
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<Listing<UserView>, _>("listUsers", "/users", ACCESS_OR_AUDIT, users)
             .cli("user list")
-            .does("Users of the console"),
+            .does("List console users"),
         Endpoint::post::<UserRequest, UserView, _>("addUser", "/users", ACCESS, add_user)
             .cli("user add")
-            .does("Adds a user"),
+            .does("Add a console user"),
         Endpoint::post::<UserChange, UserView, _>(
             "updateUser",
             "/users/{name}:update",
@@ -122,7 +121,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             update_user,
         )
         .cli("user update")
-        .does("Another role or password, or keeps a user out; the user's sessions end"),
+        .does("Change a user's role or password, or disable the user; ends the user's sessions"),
         Endpoint::post::<Empty, Empty, _>(
             "removeUser",
             "/users/{name}:remove",
@@ -130,16 +129,16 @@ pub(super) fn table() -> Vec<Endpoint> {
             remove_user,
         )
         .cli("user remove")
-        .does("Removes a user with the user's tokens"),
+        .does("Remove a user and the user's tokens"),
         Endpoint::get::<Listing<RoleView>, _>("listRoles", "/roles", Rule::Known, roles)
             .cli("role list")
-            .does("Roles, and what they allow"),
+            .does("List roles and their scopes"),
         Endpoint::get::<Listing<TokenView>, _>("listTokens", "/tokens", Rule::Known, tokens)
             .cli("token list")
-            .does("One's own tokens; everybody's with access or audit"),
+            .does("List your tokens, or all tokens if you have the access or audit scope"),
         Endpoint::post::<TokenRequest, TokenView, _>("addToken", "/tokens", Rule::Known, add_token)
             .cli("token add")
-            .does("Makes a token; its secret is told this once"),
+            .does("Create a token; its secret is returned only once"),
         Endpoint::post::<Empty, Empty, _>(
             "revokeToken",
             "/tokens/{id}:revoke",
@@ -147,7 +146,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             revoke_token,
         )
         .cli("token revoke")
-        .does("Ends a token"),
+        .does("Revoke a token"),
     ]
 }
 
@@ -164,7 +163,7 @@ fn view(user: &ConsoleUser) -> UserView {
 fn role(name: &str) -> Result<Role, OperationError> {
     Role::of(name).ok_or_else(|| {
         let names: Vec<&str> = Role::ALL.iter().map(|role| role.name()).collect();
-        OperationError::usage(format!("{name:?} is no role: take one of {}", names.join(", ")))
+        OperationError::usage(format!("unknown role {name:?}: use one of {}", names.join(", ")))
     })
 }
 
@@ -173,18 +172,16 @@ async fn users(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(&Listing::<UserView>::of("UserList", all))
 }
 
-/// Names stand in paths, headers and logs: they are plain.
+/// Restricts names to simple characters, because they appear in paths, headers and logs.
 fn check_name(name: &str) -> Result<(), OperationError> {
     let plain = |c: char| c.is_alphanumeric() || ".-_@".contains(c);
     if name.is_empty() || name.chars().count() > 64 || !name.chars().all(plain) {
         return Err(OperationError::usage(
-            "a name has 1 to 64 letters, digits, dots, dashes, underscores or @",
+            "a name must be 1 to 64 letters, digits, dots, dashes, underscores or @",
         ));
     }
     if [LOCAL_USER, SQL_USER].contains(&name) {
-        return Err(OperationError::usage(format!(
-            "{name:?} is not free: it names what is done here"
-        )));
+        return Err(OperationError::usage(format!("the name {name:?} is reserved")));
     }
     Ok(())
 }
@@ -195,7 +192,7 @@ async fn add_user(call: Arc<Call>) -> Result<Reply, OperationError> {
     check_name(&request.name)?;
     let role = role(&request.role)?;
     if call.operations().access.access().users.contains_key(&request.name) {
-        let message = format!("user {} exists", request.name);
+        let message = format!("user {} already exists", request.name);
         return Err(OperationError::precondition("exists", message));
     }
     let user = ConsoleUser {
@@ -277,20 +274,20 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
     call.note_target(&user);
     check_name(&request.name)?;
     if user != call.identity.user && !call.may(Scope::Access) {
-        let message = format!("{} may not make tokens of {user}", call.identity.user);
+        let message = format!("{} may not create tokens for {user}", call.identity.user);
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
     let access = call.operations().access.access();
     let owner = access.users.get(&user).ok_or_else(|| {
         OperationError::not_found("user", &user)
-            .hint("a token belongs to a user: name one, or add one with shardline user add")
+            .hint("a token needs an owner: specify an existing user, or run `shardline user add`")
     })?;
     let mut scopes = Vec::new();
     for name in &request.scopes {
         let scope = Scope::of(name).filter(|scope| owner.role.scopes().contains(scope));
         let scope = scope.filter(|scope| call.may(*scope)).ok_or_else(|| {
-            OperationError::usage(format!("{name:?} is no scope that {user} has and you may give"))
-                .hint(format!("{} has {}", owner.role, names(owner.role.scopes()).join(", ")))
+            OperationError::usage(format!("you and {user} must both have the scope {name:?}"))
+                .hint(format!("{} has: {}", owner.role, names(owner.role.scopes()).join(", ")))
         })?;
         scopes.push(scope);
     }
@@ -298,7 +295,7 @@ async fn add_token(call: Arc<Call>) -> Result<Reply, OperationError> {
         return Err(OperationError::usage("a token needs at least one scope"));
     }
     if request.days.is_some_and(|days| days == 0 || days > TOKEN_DAYS_MAX) {
-        return Err(OperationError::usage(format!("days are 1 to {TOKEN_DAYS_MAX}")));
+        return Err(OperationError::usage(format!("days must be from 1 to {TOKEN_DAYS_MAX}")));
     }
     let id = secret::random(4)?;
     let secret = format!("sl_{id}_{}", secret::fresh()?);

@@ -1,4 +1,4 @@
-//! Alarms, their rules, silences, and who is told.
+//! Endpoints for alarms, alarm rules, silences and receivers.
 
 use super::{Empty, inspections::language};
 use crate::{
@@ -21,24 +21,23 @@ const READ: Rule = Rule::Any(&[Scope::Read]);
 const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     const ALARMS: &[QueryParameter] = &[
-        QueryParameter { name: "state", kind: "string", text: "open, or all with those over" },
+        QueryParameter { name: "state", kind: "string", text: "open (default) or all" },
         QueryParameter { name: "lang", kind: "string", text: "en or zh" },
     ];
     let mut all = vec![
         Endpoint::get::<Listing<Alarm>, _>("listAlarms", "/alarms", READ, list)
             .query(ALARMS)
             .cli("alarm list")
-            .does("Alarms, the newest first"),
+            .does("List alarms, newest first"),
         Endpoint::post::<AckRequest, Alarm, _>("ackAlarm", "/alarms/{id}:ack", OPERATE, ack)
             .cli("alarm ack")
-            .does("Notes who looks after an alarm"),
+            .does("Acknowledge an alarm and record its owner"),
         Endpoint::get::<Listing<RuleView>, _>("listAlarmRules", "/alarm-rules", READ, rules)
             .query(&[QueryParameter { name: "lang", kind: "string", text: "en or zh" }])
             .cli("alarm rule list")
-            .does("What there are alarms of"),
+            .does("List alarm rules"),
         Endpoint::post::<RuleSetting, RuleView, _>(
             "setAlarmRule",
             "/alarm-rules/{name}:set",
@@ -46,16 +45,16 @@ pub(super) fn table() -> Vec<Endpoint> {
             set_rule,
         )
         .cli("alarm rule set")
-        .does("Changes a rule; nothing named makes it as it was at first"),
+        .does("Update an alarm rule; an empty request restores its defaults"),
         Endpoint::get::<Listing<Silence>, _>("listSilences", "/silences", READ, silences)
             .cli("alarm silence list")
-            .does("Alarms that nobody is told of now"),
+            .does("List active silences"),
         Endpoint::post::<SilenceRequest, Silence, _>("addSilence", "/silences", OPERATE, silence)
             .cli("alarm silence add")
-            .does("Tells nobody of some alarms for a while"),
+            .does("Silence notifications for matching alarms temporarily"),
         Endpoint::post::<Empty, Empty, _>("endSilence", "/silences/{id}:end", OPERATE, end_silence)
             .cli("alarm silence end")
-            .does("Ends a silence"),
+            .does("End a silence"),
     ];
     all.extend(receivers());
     all
@@ -65,7 +64,7 @@ fn receivers() -> [Endpoint; 4] {
     [
         Endpoint::get::<Listing<Receiver>, _>("listReceivers", "/alarm-receivers", READ, told)
             .cli("alarm receiver list")
-            .does("Who is told of alarms"),
+            .does("List alarm receivers"),
         Endpoint::post::<Receiver, Receiver, _>(
             "setReceiver",
             "/alarm-receivers",
@@ -73,7 +72,7 @@ fn receivers() -> [Endpoint; 4] {
             set_receiver,
         )
         .cli("alarm receiver set")
-        .does("Adds or changes who is told of alarms"),
+        .does("Add or update an alarm receiver"),
         Endpoint::post::<Empty, Empty, _>(
             "removeReceiver",
             "/alarm-receivers/{name}:remove",
@@ -81,7 +80,7 @@ fn receivers() -> [Endpoint; 4] {
             remove_receiver,
         )
         .cli("alarm receiver remove")
-        .does("Tells somebody of no alarm any more"),
+        .does("Remove an alarm receiver"),
         Endpoint::post::<Empty, Empty, _>(
             "testReceiver",
             "/alarm-receivers/{name}:test",
@@ -89,7 +88,7 @@ fn receivers() -> [Endpoint; 4] {
             test_receiver,
         )
         .cli("alarm receiver test")
-        .does("Tells somebody of an alarm that is none"),
+        .does("Send a test alarm to a receiver"),
     ]
 }
 
@@ -97,7 +96,7 @@ async fn list(call: Arc<Call>) -> Result<Reply, OperationError> {
     let over_too = match call.query("state").unwrap_or("open") {
         "open" => false,
         "all" => true,
-        _ => return Err(OperationError::usage("state is open or all")),
+        _ => return Err(OperationError::usage("state must be open or all")),
     };
     Reply::of(&Listing::of(
         "AlarmList",
@@ -143,8 +142,8 @@ async fn end_silence(call: Arc<Call>) -> Result<Reply, OperationError> {
     Reply::of(&Empty {})
 }
 
-/// An address without its secrets: they stand in its query or fragment, or before its host, and at the end of the
-/// path of a robot of Feishu.
+/// Masks the secrets in a receiver's URL: the query, the fragment, the user info and, for a Feishu
+/// bot, the last path segment.
 fn shown(mut receiver: Receiver) -> Receiver {
     if let Some(at) = receiver.url.find(['?', '#']) {
         receiver.url.truncate(at + 1);

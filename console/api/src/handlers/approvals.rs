@@ -1,4 +1,4 @@
-//! Two people for a change: what waits, and what the second one says.
+//! Endpoints for two-person approval: pending requests, decisions and the policy.
 
 use super::Empty;
 use crate::{
@@ -16,12 +16,11 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change, Scope::Access]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<Listing<Approval>, _>("listApprovals", "/approvals", READ, list)
             .cli("approval list")
-            .does("Changes that were asked for where two people are wanted, the newest first"),
+            .does("List approval requests, newest first"),
         Endpoint::post::<Empty, Approval, _>(
             "approveChange",
             "/approvals/{id}:approve",
@@ -29,7 +28,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             approve,
         )
         .cli("approval approve")
-        .does("Lets somebody else's change be done once")
+        .does("Approve another user's change for one execution")
         .alone(),
         Endpoint::post::<Empty, Approval, _>(
             "refuseChange",
@@ -38,11 +37,11 @@ pub(super) fn table() -> Vec<Endpoint> {
             refuse,
         )
         .cli("approval refuse")
-        .does("Refuses somebody else's change")
+        .does("Reject another user's change")
         .alone(),
         Endpoint::get::<ApprovalPolicy, _>("getApprovalPolicy", "/approval-policy", READ, policy)
             .cli("approval policy")
-            .does("Whether changes need two people"),
+            .does("Show whether two-person approval is enabled"),
         Endpoint::post::<ApprovalPolicy, ApprovalPolicy, _>(
             "setApprovalPolicy",
             "/approval-policy",
@@ -50,7 +49,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             set_policy,
         )
         .cli("approval policy")
-        .does("Wants two people for changes, or does not any more"),
+        .does("Enable or disable two-person approval"),
     ]
 }
 
@@ -63,7 +62,7 @@ async fn answer(call: &Call, state: ApprovalState) -> Result<Reply, OperationErr
     let id = call.number("id")?;
     let asked = call.operations().access.approval(id)?;
     if !call.api.may(&call.identity, &asked.operation) {
-        let message = format!("{} may not do this, nor approve it", call.identity.user);
+        let message = format!("{} may not run or approve this operation", call.identity.user);
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
     call.note_target(&format!("approval {id}"));

@@ -1,4 +1,4 @@
-//! The log of what was done.
+//! Endpoints for the audit log.
 
 use crate::{
     call::{Call, Reply},
@@ -13,37 +13,37 @@ use shardline_operations::view::Listing;
 use std::sync::Arc;
 
 const AUDIT: Rule = Rule::Any(&[Scope::Audit]);
-/// Lines of one answer.
+/// Maximum number of entries per response.
 const LINES_MAX: u64 = 5_000;
 
-/// A line.
+/// An audit log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditView {
-    /// Its number.
+    /// Sequence number.
     pub seq: u64,
-    /// When, by the clock of the process that did it.
+    /// Time of the entry, in Unix seconds, by the clock of the process that wrote it.
     pub unix_s: u64,
-    /// Who.
+    /// User who made the request.
     pub user: String,
-    /// How they were known.
+    /// Authentication method: `password`, `link`, `token`, `local` or `sql`.
     pub via: String,
-    /// Where from.
+    /// Client address.
     pub source: String,
-    /// What.
+    /// API operation or SQL procedure.
     pub operation: String,
-    /// To what.
+    /// Object that the operation acted on.
     pub target: String,
-    /// Which lines belong together.
+    /// Request id, shared by all entries of one request.
     pub request: String,
-    /// `asked`, `done` or `refused`.
+    /// `asked` (received), `done` (succeeded) or `refused` (rejected or failed).
     pub phase: String,
-    /// How it was, as JSON.
+    /// State before the change, as JSON.
     pub before: Option<String>,
-    /// How it is now, as JSON.
+    /// State after the change, as JSON.
     pub after: Option<String>,
-    /// What was asked for, or what went wrong.
+    /// The request's arguments, or the error.
     pub detail: String,
-    /// SHA-256 over this line and the hash of the one before, in hexadecimal digits.
+    /// SHA-256 of this entry and the previous entry's hash, in hexadecimal.
     pub hash: String,
 }
 
@@ -69,7 +69,7 @@ impl From<&AuditLine> for AuditView {
 }
 
 impl AuditView {
-    /// The line that was shown; None when it is not one.
+    /// Converts the view back to a log entry; `None` if its phase or hash is malformed.
     pub fn line(&self) -> Option<AuditLine> {
         let phases = [AuditPhase::Asked, AuditPhase::Done, AuditPhase::Refused];
         let phase = phases.into_iter().find(|phase| phase.name() == self.phase)?;
@@ -91,39 +91,38 @@ impl AuditView {
     }
 }
 
-/// Whether the log is whole.
+/// The result of verifying the audit log's hash chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditVerdict {
-    /// Whether every line is what was written.
+    /// Whether all entries are unmodified.
     pub intact: bool,
-    /// Lines that were looked at.
+    /// Number of entries checked.
     pub entries: u64,
-    /// The number of the first one.
+    /// Sequence number of the first entry.
     pub first_seq: u64,
-    /// The number of the last one.
+    /// Sequence number of the last entry.
     pub last_seq: u64,
-    /// The newest hash: worth writing down elsewhere.
+    /// Hash of the newest entry. Keep a copy outside the cluster for later comparison.
     pub head: String,
-    /// The first line that is wrong.
+    /// Sequence number of the first invalid entry; null if the log is intact.
     pub broken_at: Option<u64>,
 }
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     const QUERY: &[QueryParameter] = &[
-        QueryParameter { name: "limit", kind: "integer", text: "lines, 100 unless named" },
-        QueryParameter { name: "before", kind: "integer", text: "only lines of lower numbers" },
-        QueryParameter { name: "user", kind: "string", text: "only what this user did" },
-        QueryParameter { name: "operation", kind: "string", text: "only this operation" },
+        QueryParameter { name: "limit", kind: "integer", text: "Maximum entries (default 100)" },
+        QueryParameter { name: "before", kind: "integer", text: "Only lower sequence numbers" },
+        QueryParameter { name: "user", kind: "string", text: "Filter by user" },
+        QueryParameter { name: "operation", kind: "string", text: "Filter by operation" },
     ];
     vec![
         Endpoint::get::<Listing<AuditView>, _>("listAudit", "/audit", AUDIT, list)
             .query(QUERY)
             .cli("audit list")
-            .does("What was done, the newest first"),
+            .does("List audit log entries, newest first"),
         Endpoint::get::<AuditVerdict, _>("verifyAudit", "/audit:verify", AUDIT, verify)
             .cli("audit verify")
-            .does("Whether the log is whole"),
+            .does("Verify the integrity of the audit log"),
     ]
 }
 

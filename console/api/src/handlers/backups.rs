@@ -1,4 +1,4 @@
-//! Backups and restores.
+//! Endpoints for backups, backup schedules, the continuous archive and restores.
 
 use super::Empty;
 use crate::{
@@ -22,19 +22,18 @@ const READ: Rule = Rule::Any(&[Scope::Read]);
 const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<Listing<BackupView>, _>("listBackups", "/backups", READ, list)
             .cli("backup list")
-            .does("All backups, the newest first"),
+            .does("List backups, newest first"),
         Endpoint::post::<BackupRequest, BackupView, _>("createBackup", "/backups", CHANGE, create)
             .cli("backup create")
-            .does("Begins a backup of one moment of all shards")
+            .does("Start a consistent backup of all shards")
             .makes_job(),
         Endpoint::get::<BackupView, _>("getBackup", "/backups/{id}", READ, show)
             .cli("backup show")
-            .does("One backup"),
+            .does("Show a backup"),
         Endpoint::post::<VerifyRequest, BackupView, _>(
             "verifyBackup",
             "/backups/{id}:verify",
@@ -42,7 +41,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             verify,
         )
         .cli("backup verify")
-        .does("Begins to check a backup's files, or to restore it into a cluster made for it")
+        .does("Start verifying a backup's files, optionally with a test restore")
         .makes_job(),
         Endpoint::post::<Empty, BackupView, _>(
             "deleteBackup",
@@ -51,7 +50,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             delete,
         )
         .cli("backup delete")
-        .does("Removes a backup with its files"),
+        .does("Delete a backup and its files"),
         Endpoint::get::<Listing<ScheduleView>, _>(
             "listBackupSchedules",
             "/backup-schedules",
@@ -59,7 +58,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             schedules,
         )
         .cli("backup schedule list")
-        .does("Backups that are taken again and again, and when the next ones are"),
+        .does("List backup schedules and their next run times"),
         Endpoint::post::<Schedule, ScheduleView, _>(
             "putBackupSchedule",
             "/backup-schedules",
@@ -67,7 +66,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             put_schedule,
         )
         .cli("backup schedule set")
-        .does("Adds a schedule, or replaces the one of its name"),
+        .does("Add or replace a backup schedule"),
         Endpoint::post::<Empty, ScheduleView, _>(
             "removeBackupSchedule",
             "/backup-schedules/{name}:remove",
@@ -75,10 +74,10 @@ pub(super) fn table() -> Vec<Endpoint> {
             remove_schedule,
         )
         .cli("backup schedule remove")
-        .does("Ends a schedule; its backups stay"),
+        .does("Remove a backup schedule; its backups are kept"),
         Endpoint::get::<ArchiveView, _>("getBackupArchive", "/backup-archive", READ, archive)
             .cli("backup archive show")
-            .does("The continuous archive: which moments can be brought back"),
+            .does("Show the continuous archive and its point-in-time recovery window"),
         Endpoint::post::<ArchiveSettings, ArchiveView, _>(
             "setBackupArchive",
             "/backup-archive",
@@ -86,7 +85,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             set_archive,
         )
         .cli("backup archive set")
-        .does("Begins a continuous archive of all shards' logs, or changes how it is kept"),
+        .does("Start or reconfigure continuous archiving of all shards' binlogs"),
         Endpoint::post::<Empty, ArchiveView, _>(
             "endBackupArchive",
             "/backup-archive:end",
@@ -94,7 +93,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             end_archive,
         )
         .cli("backup archive end")
-        .does("Ends the continuous archive; its files stay"),
+        .does("Stop continuous archiving; existing files are kept"),
         Endpoint::post::<RestoreRequest, RestorePlan, _>(
             "planRestore",
             "/restores:plan",
@@ -102,7 +101,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             plan,
         )
         .cli("restore plan")
-        .does("What a restore would do; changes nothing")
+        .does("Preview a restore without changing anything")
         .unnoted(),
         Endpoint::post::<RestoreRequest, RestoreView, _>(
             "startRestore",
@@ -111,14 +110,14 @@ pub(super) fn table() -> Vec<Endpoint> {
             start,
         )
         .cli("restore start")
-        .does("Begins to restore a backup")
+        .does("Start restoring a backup")
         .makes_job(),
         Endpoint::get::<Listing<RestoreView>, _>("listRestores", "/restores", READ, restores)
             .cli("restore status")
-            .does("All restores, the newest first"),
+            .does("List restores, newest first"),
         Endpoint::get::<RestoreView, _>("getRestore", "/restores/{id}", READ, restore)
             .cli("restore status")
-            .does("One restore"),
+            .does("Show a restore"),
     ]
 }
 
@@ -190,7 +189,7 @@ async fn plan(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn start(call: Arc<Call>) -> Result<Reply, OperationError> {
     let request: RestoreRequest = call.body()?;
     if request.configuration && !call.may(Scope::Access) {
-        let message = "a configuration has users: that needs the scope access";
+        let message = "restoring the configuration includes users, so it requires the access scope";
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message));
     }
     let restore = call.operations().recovery.start_restore(request).await?;

@@ -1,4 +1,4 @@
-//! The cluster as a whole, its servers, proxies, metadata nodes, databases and tables.
+//! Endpoints for cluster status, servers, proxies, metadata nodes, databases and tables.
 
 use super::Empty;
 use crate::{
@@ -25,12 +25,11 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<ClusterView, _>("getCluster", "/cluster", READ, cluster)
             .cli("cluster show")
-            .does("What is up, and one sentence about it"),
+            .does("Show cluster status and health"),
         Endpoint::post::<Empty, ClusterVersionView, _>(
             "finalizeUpgrade",
             "/cluster:finalize",
@@ -38,22 +37,22 @@ pub(super) fn table() -> Vec<Endpoint> {
             finalize,
         )
         .cli("cluster finalize")
-        .does("Raises the cluster version when every metadata node and proxy is upgraded"),
+        .does("Raise the cluster version after every metadata node and proxy is upgraded"),
         Endpoint::get::<Listing<ServerView>, _>("listServers", "/servers", READ, servers)
             .cli("cluster servers")
-            .does("The servers of all shards"),
+            .does("List the servers of all shards"),
         Endpoint::get::<Listing<ProxyView>, _>("listProxies", "/proxies", READ, proxies)
             .cli("cluster proxies")
-            .does("The proxies"),
+            .does("List proxies"),
         Endpoint::get::<Listing<StreamView>, _>("listStreams", "/streams", READ, streams)
             .cli("cdc endpoints")
-            .does("Where changes of rows can be read as they happen: the shards' binlogs"),
+            .does("List the shards' binlog endpoints for change data capture"),
         Endpoint::get::<Listing<MetaNodeView>, _>("listMetaNodes", "/meta-nodes", READ, nodes)
             .cli("cluster nodes")
-            .does("The metadata nodes"),
+            .does("List metadata nodes"),
         Endpoint::get::<Listing<DatabaseView>, _>("listDatabases", "/databases", READ, databases)
             .cli("database list")
-            .does("The databases"),
+            .does("List databases"),
         Endpoint::get::<Listing<TableView>, _>(
             "listTables",
             "/databases/{db}/tables",
@@ -61,19 +60,19 @@ pub(super) fn table() -> Vec<Endpoint> {
             tables,
         )
         .cli("table list")
-        .does("The tables of a database, with rows and bytes by shard"),
+        .does("List a database's tables, with rows and bytes per shard"),
         Endpoint::get::<TableView, _>("getTable", "/databases/{db}/tables/{table}", READ, one)
             .cli("table show")
-            .does("One table"),
+            .does("Show a table"),
         Endpoint::get::<HeatView, _>(
             "getTableHeat",
             "/databases/{db}/tables/{table}/heat",
             READ,
             heat,
         )
-        .query(&[QueryParameter { name: "minutes", kind: "integer", text: "how far back, 60 unless named" }])
+        .query(&[QueryParameter { name: "minutes", kind: "integer", text: "Span (default 60)" }])
         .cli("table heat")
-        .does("Where the load of a sharded table is: statements a second by parts of its keys, over time"),
+        .does("Show a sharded table's load over time, in statements per second per key range"),
         Endpoint::get::<KeyAdvice, _>(
             "getTableKeys",
             "/databases/{db}/tables/{table}/keys",
@@ -81,10 +80,10 @@ pub(super) fn table() -> Vec<Endpoint> {
             keys,
         )
         .cli("table keys")
-        .does("Shard keys for a table: how many of its statements one shard would answer"),
+        .does("Suggest shard keys for a table, ranked by the share of single-shard statements"),
         Endpoint::get::<Listing<CapacityView>, _>("listCapacity", "/capacity", READ, capacity)
             .cli("cluster capacity")
-            .does("Disks of the shards' servers, how fast they fill up, and for how many days they last"),
+            .does("Show each server's disk usage, growth rate and days until full"),
     ]
 }
 

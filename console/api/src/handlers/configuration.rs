@@ -1,4 +1,4 @@
-//! The configuration as one file: exported, planned, applied, and its history.
+//! Endpoints to export, plan and apply `cluster.yaml`, and to read its version history.
 
 use crate::{
     call::{Call, Reply},
@@ -22,24 +22,23 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<ConfigView, _>("getConfig", "/config", READ, show).cli("export").does(
-            "The configuration as a cluster.yaml, and what has changed since the last version",
+            "Export the configuration as cluster.yaml, with any drift since the last version",
         ),
-        // A plan tells whether a password is the one of an account: it is for those who may change it.
+        // A plan reveals whether a password matches an account's, so it needs the change scope.
         Endpoint::post::<ConfigRequest, ConfigPlan, _>("planConfig", "/config:plan", CHANGE, plan)
             .cli("plan")
-            .does("What would be done for a cluster.yaml or a version, and what it costs")
+            .does("Preview the steps and cost of applying a cluster.yaml or an earlier version")
             .unnoted(),
         Endpoint::post::<ApplyRequest, ApplyView, _>("applyConfig", "/config:apply", CHANGE, apply)
             .cli("apply")
-            .does("Applies a cluster.yaml, or goes back to a version")
+            .does("Apply a cluster.yaml, or revert to an earlier version")
             .keyed(),
         Endpoint::get::<Value, _>("getConfigSchema", "/config/schema", READ, schema)
             .cli("config schema")
-            .does("The JSON Schema of cluster.yaml, for editors"),
+            .does("Get the JSON Schema of cluster.yaml, for editors"),
         Endpoint::get::<Listing<ConfigVersion>, _>(
             "listConfigVersions",
             "/config/history",
@@ -47,7 +46,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             history,
         )
         .cli("config history")
-        .does("Versions of the configuration, the newest first"),
+        .does("List configuration versions, newest first"),
         Endpoint::get::<ConfigVersion, _>(
             "getConfigVersion",
             "/config/history/{id}",
@@ -55,7 +54,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             version,
         )
         .cli("config show")
-        .does("One version, with its text"),
+        .does("Show a configuration version with its YAML"),
     ]
 }
 

@@ -1,4 +1,4 @@
-//! What changes, as it changes: a stream of events for pages that show it live.
+//! The server-sent event stream that feeds the console's live pages.
 
 use crate::{
     call::{Call, Reply},
@@ -25,33 +25,32 @@ use std::{
 };
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Between two looks.
+/// Polling interval.
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
-/// The cluster is looked at this often.
+/// Interval between cluster status events.
 const CLUSTER_PAUSE: Duration = Duration::from_secs(10);
-/// Something is sent this often, so that dead connections are found.
+/// Keep-alive interval, used to detect dead connections.
 const ALIVE_PAUSE: Duration = Duration::from_secs(15);
-/// How long one stream goes on: the page comes again, and whoever may not any more does not.
+/// Maximum stream lifetime. The client then reconnects, which rechecks its privileges.
 const LIFE: Duration = Duration::from_secs(600);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<String, _>("streamEvents", "/events", Rule::Any(&[Scope::Read]), events)
             .cli("cluster watch")
-            .does("Events as they happen: metrics, jobs, slow, cluster")
+            .does("Stream live events: metrics, jobs, slow, cluster")
             .streams(),
     ]
 }
 
-/// What a stream has sent.
+/// The state of one event stream.
 struct Watch {
     operations: Arc<Operations>,
     sight: Sight,
     began: Instant,
     waiting: VecDeque<Event>,
     point_unix_s: u64,
-    /// The newest slow statement of each proxy that was sent.
+    /// Number of the last slow statement sent, per proxy.
     slow: BTreeMap<u32, u64>,
     slow_since_ms: u64,
     jobs: String,
@@ -61,9 +60,10 @@ struct Watch {
 }
 
 async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
-    let place = call.api.streams.clone().try_acquire_owned().map_err(|_| {
-        OperationError::unavailable("busy", "too many watch events at the same time")
-    })?;
+    let place =
+        call.api.streams.clone().try_acquire_owned().map_err(|_| {
+            OperationError::unavailable("busy", "too many concurrent event streams")
+        })?;
     let operations = call.operations();
     operations.statistics.inside()?;
     let watch = Watch {
@@ -91,7 +91,7 @@ async fn events(call: Arc<Call>) -> Result<Reply, OperationError> {
 }
 
 impl Watch {
-    /// The next event; None when the stream has gone on for long enough.
+    /// Returns the next event; `None` once the stream has reached its maximum lifetime.
     async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.waiting.pop_front() {
@@ -114,7 +114,7 @@ impl Watch {
         let operations = self.operations.clone();
         if let Ok(live) = operations.statistics.live_statements().await {
             let newest = live.points.last().map_or(0, |point| point.unix_s);
-            // Whoever comes has the points before.
+            // A new client already has the earlier points.
             let after = if self.point_unix_s == 0 { newest - 1 } else { self.point_unix_s };
             for point in live.points.iter().filter(|point| point.unix_s > after) {
                 self.add("metrics", &PointView::from(point));
@@ -144,7 +144,7 @@ impl Watch {
     }
 
     fn add(&mut self, name: &str, value: &impl Serialize) {
-        // What cannot be written as JSON is a mistake of ours and not sent.
+        // A serialization failure is a bug; the event is dropped.
         if let Ok(event) = Event::default().event(name).json_data(value) {
             self.waiting.push_back(event);
         }

@@ -1,4 +1,4 @@
-//! Inspections: made, read, compared.
+//! Endpoints to run, read, compare and schedule inspections.
 
 use super::Empty;
 use crate::{
@@ -25,31 +25,30 @@ const READ: Rule = Rule::Any(&[Scope::Read]);
 const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
 
 const LANGUAGE: QueryParameter =
-    QueryParameter { name: "lang", kind: "string", text: "en or zh, for titles and impacts" };
+    QueryParameter { name: "lang", kind: "string", text: "Report language: en or zh" };
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     const COMPARED: &[QueryParameter] = &[
-        QueryParameter { name: "from", kind: "string", text: "the older one; the one before" },
-        QueryParameter { name: "to", kind: "string", text: "the newer one; the latest" },
+        QueryParameter { name: "from", kind: "string", text: "Older report (default: previous)" },
+        QueryParameter { name: "to", kind: "string", text: "Newer report (default: latest)" },
         LANGUAGE,
     ];
     vec![
         Endpoint::post::<InspectRequest, Report, _>("runInspection", "/inspections", OPERATE, run)
             .query(&[LANGUAGE])
             .cli("inspect run")
-            .does("Inspects the cluster, and keeps the report"),
+            .does("Run an inspection and store the report"),
         Endpoint::get::<Listing<ReportLine>, _>("listInspections", "/inspections", READ, list)
             .cli("inspect list")
-            .does("The reports that are kept, the newest first"),
+            .does("List stored inspection reports, newest first"),
         Endpoint::get::<Difference, _>("diffInspections", "/inspections:diff", READ, compare)
             .query(COMPARED)
             .cli("inspect diff")
-            .does("What has changed between two reports"),
+            .does("Compare two inspection reports"),
         Endpoint::get::<Report, _>("getInspection", "/inspections/{id}", READ, show)
             .query(&[LANGUAGE])
             .cli("inspect show")
-            .does("One report; latest is the last one"),
+            .does("Show an inspection report; use the id latest for the newest"),
         Endpoint::get::<ReportDocument, _>(
             "getInspectionDocument",
             "/inspections/{id}/document",
@@ -58,11 +57,11 @@ pub(super) fn table() -> Vec<Endpoint> {
         )
         .query(&[LANGUAGE])
         .cli("inspect show")
-        .does("The same as an HTML file that prints well"),
+        .does("Get an inspection report as printable HTML"),
         Endpoint::get::<Listing<CheckView>, _>("listChecks", "/checks", READ, all_checks)
             .query(&[LANGUAGE])
             .cli("inspect checks")
-            .does("All that an inspection looks for"),
+            .does("List all inspection checks"),
         Endpoint::get::<InspectionScheduleView, _>(
             "getInspectionSchedule",
             "/inspection-schedule",
@@ -70,7 +69,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             schedule,
         )
         .cli("inspect schedule show")
-        .does("When the cluster inspects itself"),
+        .does("Show the inspection schedule"),
         Endpoint::post::<InspectionSchedule, InspectionScheduleView, _>(
             "setInspectionSchedule",
             "/inspection-schedule",
@@ -78,7 +77,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             set_schedule,
         )
         .cli("inspect schedule set")
-        .does("Lets the cluster inspect itself again and again"),
+        .does("Schedule recurring inspections"),
         Endpoint::post::<Empty, InspectionScheduleView, _>(
             "removeInspectionSchedule",
             "/inspection-schedule:remove",
@@ -86,11 +85,11 @@ pub(super) fn table() -> Vec<Endpoint> {
             remove_schedule,
         )
         .cli("inspect schedule remove")
-        .does("Ends that; the reports stay"),
+        .does("Remove the inspection schedule; reports are kept"),
     ]
 }
 
-/// The language that is wanted.
+/// Parses the `lang` query parameter; the default is English.
 pub(super) fn language(call: &Call) -> Result<Language, OperationError> {
     call.query("lang").map_or(Ok(Language::English), str::parse).map_err(OperationError::usage)
 }

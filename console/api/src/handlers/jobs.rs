@@ -1,4 +1,4 @@
-//! Plans, and jobs: begun, steered, watched.
+//! Endpoints to plan rebalances and to start, control and monitor jobs.
 
 use super::Empty;
 use crate::{
@@ -17,29 +17,28 @@ const READ: Rule = Rule::Any(&[Scope::Read]);
 const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     let mut all = vec![
         Endpoint::post::<PlanRequest, Value, _>("planRebalance", "/rebalances:plan", READ, plan)
             .cli("rebalance plan")
-            .does("What would be moved; moves nothing")
+            .does("Plan a rebalance without moving any data")
             .unnoted(),
         Endpoint::get::<Listing<JobView>, _>("listRebalances", "/rebalances", READ, list)
             .cli("job list")
-            .does("All jobs"),
+            .does("List all jobs"),
         Endpoint::post::<StartRequest, Started, _>("startRebalance", "/rebalances", CHANGE, start)
             .cli("rebalance start")
-            .does("Begins a job, of a plan or of a goal")
+            .does("Start a rebalance job from a plan or a goal")
             .makes_job(),
         Endpoint::get::<Listing<JobView>, _>("listJobs", "/jobs", READ, list)
             .cli("job list")
-            .does("All jobs, the newest first"),
+            .does("List jobs, newest first"),
         Endpoint::get::<JobView, _>("getJob", "/jobs/{id}", READ, show)
             .cli("job show")
-            .does("One job"),
+            .does("Show a job"),
         Endpoint::get::<Listing<EventView>, _>("listJobEvents", "/jobs/{id}/events", READ, events)
             .cli("job logs")
-            .does("What happened to a job, as this process saw it"),
+            .does("List the job events that this process observed"),
         Endpoint::post::<ThrottleRequest, JobView, _>(
             "throttleJob",
             "/jobs/{id}:throttle",
@@ -47,10 +46,10 @@ pub(super) fn table() -> Vec<Endpoint> {
             throttle,
         )
         .cli("rebalance throttle")
-        .does("How fast a job may be"),
+        .does("Set a job's throttle limits"),
         Endpoint::post::<Empty, JobView, _>("verifyJob", "/jobs/{id}:verify", OPERATE, verify)
             .cli("rebalance verify")
-            .does("Compares both sides of what is copied"),
+            .does("Compare a job's copied rows between source and target"),
     ];
     all.extend(verbs());
     all
@@ -66,7 +65,7 @@ fn verbs() -> [Endpoint; 6] {
             "/jobs/{id}:pause",
             OPERATE,
             "rebalance pause",
-            "Lets a job stand still",
+            "Pause a job",
             steer as fn(_) -> _,
         ),
         verb(
@@ -74,7 +73,7 @@ fn verbs() -> [Endpoint; 6] {
             "/jobs/{id}:resume",
             OPERATE,
             "rebalance resume",
-            "Lets a job go on",
+            "Resume a paused or failed job",
             steer,
         ),
         verb(
@@ -82,7 +81,7 @@ fn verbs() -> [Endpoint; 6] {
             "/jobs/{id}:cutover",
             CHANGE,
             "rebalance cutover",
-            "Changes the owners of what is moved",
+            "Cut the moved data over to its target shards",
             steer,
         ),
         verb(
@@ -90,7 +89,7 @@ fn verbs() -> [Endpoint; 6] {
             "/jobs/{id}:rollback",
             CHANGE,
             "rebalance rollback",
-            "Brings everything back",
+            "Roll the moved data back to its source shards",
             steer,
         ),
         verb(
@@ -98,10 +97,10 @@ fn verbs() -> [Endpoint; 6] {
             "/jobs/{id}:finish",
             CHANGE,
             "rebalance finish",
-            "Nothing goes back any more",
+            "Finish a job; it can no longer be rolled back",
             steer,
         ),
-        verb("cancelJob", "/jobs/{id}:cancel", CHANGE, "rebalance cancel", "Gives a job up", steer),
+        verb("cancelJob", "/jobs/{id}:cancel", CHANGE, "rebalance cancel", "Cancel a job", steer),
     ]
 }
 
@@ -144,17 +143,17 @@ async fn verify(call: Arc<Call>) -> Result<Reply, OperationError> {
     changed(&call, &call.operations().rebalancing.verify(call.number("id")?).await?)
 }
 
-/// The verb is in the operation's name: `pauseJob`.
+/// Handles all job control endpoints. The verb comes from the `operationId`, as in `pauseJob`.
 async fn steer(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     let id = call.number("id")?;
     let verb = call.operation.strip_suffix("Job").unwrap_or_default();
-    let verb = JobVerb::of(verb).ok_or_else(|| OperationError::not_found("verb of jobs", verb))?;
+    let verb = JobVerb::of(verb).ok_or_else(|| OperationError::not_found("job action", verb))?;
     noted_before(&call, id).await?;
     changed(&call, &call.operations().rebalancing.job_verb(id, verb).await?)
 }
 
-/// A job as it is noted: how far it is, what is wanted of it, how fast it may be.
+/// Summarizes a job for the audit log: phase, desired state and throttle.
 fn state(job: &JobView) -> Value {
     serde_json::json!({
         "phase": job.phase, "wish": job.wish, "max_mbps": job.max_mbps, "lag_max_ms": job.lag_max_ms,

@@ -1,4 +1,4 @@
-//! What goes on now: sessions, transactions, statements and what they cost.
+//! Endpoints for live activity: sessions, transactions and statement statistics.
 
 use crate::{
     call::{Call, Reply},
@@ -21,51 +21,50 @@ const READ: Rule = Rule::Any(&[Scope::Read]);
 const OPERATE: Rule = Rule::Any(&[Scope::Operate]);
 const STATEMENTS: Rule = Rule::Any(&[Scope::Statements]);
 
-/// What is to end.
+/// A request to kill a session or its statement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct KillRequest {
-    /// The statement that runs, and not the session.
+    /// Kill only the running statement and keep the session, like `KILL QUERY`.
     pub query_only: bool,
 }
 
-/// What was ended.
+/// The result of a kill request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Killed {
-    /// The session.
+    /// Session id.
     pub id: u64,
 }
 
-/// A statement that is to be explained.
+/// A request to explain a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ExplainRequest {
-    /// The database that it would run in.
+    /// Default database for the statement.
     pub database: Option<String>,
-    /// Its text.
+    /// SQL text.
     pub sql: String,
-    /// Ask the servers for their plans too.
+    /// Also return each shard's `EXPLAIN` output.
     pub servers: bool,
 }
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     const MINUTES: &[QueryParameter] = &[QueryParameter {
         name: "minutes",
         kind: "integer",
-        text: "how far back, at most a week; 60 unless named",
+        text: "Time span, at most one week (default 60)",
     }];
     const TOP: &[QueryParameter] = &[
         QueryParameter { name: "order", kind: "string", text: "time, calls, errors or p99" },
-        QueryParameter { name: "limit", kind: "integer", text: "how many, 50 unless named" },
-        QueryParameter { name: "database", kind: "string", text: "only those of this database" },
+        QueryParameter { name: "limit", kind: "integer", text: "Maximum rows (default 50)" },
+        QueryParameter { name: "database", kind: "string", text: "Filter by database" },
     ];
     const SLOW: &[QueryParameter] =
-        &[QueryParameter { name: "limit", kind: "integer", text: "how many, 100 unless named" }];
+        &[QueryParameter { name: "limit", kind: "integer", text: "Maximum rows (default 100)" }];
     vec![
         Endpoint::get::<Listing<SessionRow>, _>("listSessions", "/sessions", READ, sessions)
             .cli("session list")
-            .does("The sessions of all proxies"),
+            .does("List the sessions of all proxies"),
         Endpoint::post::<KillRequest, Killed, _>(
             "killSession",
             "/sessions/{id}:kill",
@@ -73,7 +72,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             kill,
         )
         .cli("session kill")
-        .does("Ends a session, or what it runs"),
+        .does("Kill a session or its running statement"),
         Endpoint::get::<Listing<TransactionRow>, _>(
             "listTransactions",
             "/transactions",
@@ -81,7 +80,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             transactions,
         )
         .cli("txn list")
-        .does("Transactions over several shards that are not done with"),
+        .does("List unfinished distributed transactions"),
         Endpoint::post::<ExplainRequest, PlanView, _>(
             "explainStatement",
             "/sql:explain",
@@ -89,23 +88,23 @@ pub(super) fn table() -> Vec<Endpoint> {
             explain,
         )
         .cli("explain")
-        .does("What would be done with a statement; it is not run")
+        .does("Show a statement's plan without running it")
         .unnoted(),
         Endpoint::get::<SeriesView, _>("getSeries", "/metrics/series", READ, series)
             .query(MINUTES)
             .cli("cluster rates")
-            .does("Statements, errors and times, over time"),
+            .does("Get statement rate, error rate and latency over time"),
         Endpoint::get::<DigestListing, _>("listDigests", "/sql/digests", READ, digests)
             .query(TOP)
             .cli("sql-stats top")
-            .does("What statements cost, by digest"),
+            .does("List statement statistics by digest"),
         Endpoint::get::<DigestView, _>("getDigest", "/sql/digests/{id}", READ, digest)
             .cli("sql-stats show")
-            .does("What one digest costs"),
+            .does("Show the statistics of one digest"),
         Endpoint::get::<Listing<SlowView>, _>("listSlow", "/sql/slow", READ, slow)
             .query(SLOW)
             .cli("sql-stats slow")
-            .does("Slow statements, the newest first"),
+            .does("List slow statements, newest first"),
     ]
 }
 
@@ -137,7 +136,7 @@ async fn series(call: Arc<Call>) -> Result<Reply, OperationError> {
 async fn digests(call: Arc<Call>) -> Result<Reply, OperationError> {
     let order = call.query("order").unwrap_or("time");
     let order = DigestOrder::of(order)
-        .ok_or_else(|| OperationError::usage("order is time, calls, errors or p99"))?;
+        .ok_or_else(|| OperationError::usage("order must be time, calls, errors or p99"))?;
     let limit = call.query_number("limit", 50, 10_000)? as usize;
     let texts = call.may(Scope::Statements);
     Reply::of(

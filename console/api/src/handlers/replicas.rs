@@ -1,4 +1,4 @@
-//! Replicas of shards, switchovers, and the supervisor's policy and journal.
+//! Endpoints for replicas, switchover, the failover policy and the supervisor's journal.
 
 use crate::{
     call::{Call, Reply},
@@ -19,7 +19,6 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::post::<SwitchoverRequest, Switched, _>(
@@ -29,7 +28,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             switch_over,
         )
         .cli("shard switchover")
-        .does("Makes a replica of a shard its primary"),
+        .does("Promote a shard's replica to primary"),
         Endpoint::post::<AddReplicaRequest, ShardView, _>(
             "addReplica",
             "/shards/{name}:add-replica",
@@ -37,7 +36,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             add,
         )
         .cli("shard add-replica")
-        .does("Adds a replica to a shard")
+        .does("Add a replica to a shard")
         .keyed(),
         Endpoint::post::<RemoveReplicaRequest, ShardView, _>(
             "removeReplica",
@@ -46,13 +45,13 @@ pub(super) fn table() -> Vec<Endpoint> {
             remove,
         )
         .cli("shard remove-replica")
-        .does("Takes a replica away from a shard"),
+        .does("Remove a replica from a shard"),
         Endpoint::get::<Listing<NoteView>, _>("listNotes", "/supervisor/journal", READ, journal)
             .cli("shard journal")
-            .does("What the supervisor saw, decided, did, or did not"),
+            .does("List the supervisor's observations, decisions and actions"),
         Endpoint::get::<FailoverRequest, _>("getFailover", "/supervisor", READ, failover)
             .cli("shard failover")
-            .does("What is done by itself when a primary is dead"),
+            .does("Show the failover policy"),
         Endpoint::post::<FailoverRequest, FailoverRequest, _>(
             "setFailover",
             "/supervisor:failover",
@@ -60,7 +59,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             set_failover,
         )
         .cli("shard failover")
-        .does("Sets what is done by itself when a primary is dead"),
+        .does("Set the failover policy"),
     ]
 }
 

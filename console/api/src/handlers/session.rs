@@ -1,4 +1,4 @@
-//! Logging in and out.
+//! Endpoints for login, logout and the caller's own session.
 
 use super::Empty;
 use crate::{
@@ -23,52 +23,51 @@ use shardline_model::{
 };
 use std::{sync::Arc, time::Instant};
 
-/// How somebody logs in: by name and password, or by a link.
+/// Login credentials: either a user name and password, or a login link.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LoginRequest {
-    /// The name.
+    /// User name.
     pub user: Option<String>,
-    /// The password.
+    /// Password.
     pub password: Option<String>,
-    /// What stood behind `/?login=`.
+    /// Login link token: the value after `/?login=`.
     pub link: Option<String>,
 }
 
-/// Another password of one's own.
+/// A request to change the caller's own password.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PasswordRequest {
-    /// The one until now.
+    /// Current password.
     pub old: String,
-    /// The one from now on.
+    /// New password.
     pub new: String,
 }
 
-/// A link of one use.
+/// A single-use login link.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LinkView {
-    /// What is put behind `/?login=`.
+    /// Token to append to `/?login=`.
     pub link: String,
-    /// How long it can be used.
+    /// Expiry time, in Unix seconds.
     pub expires_unix_s: u64,
 }
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::post::<LoginRequest, SessionInfo, _>("login", "/login", Rule::Anyone, login)
             .cli("console")
-            .does("Begins a session; the answer sets its cookie")
+            .does("Log in; the response sets the session cookie")
             .unnoted()
             .early(),
         Endpoint::get::<Option<SessionInfo>, _>("getSession", "/session", Rule::Anyone, session)
             .cli("whoami")
-            .does("Who one is, and what one may do; null for nobody")
+            .does("Show your identity and scopes; null if you are not logged in")
             .early(),
         Endpoint::post::<Empty, Empty, _>("logout", "/logout", Rule::Known, logout)
             .cli("console")
-            .does("Ends one's session")
+            .does("Log out")
             .early(),
         Endpoint::post::<PasswordRequest, Empty, _>(
             "changeOwnPassword",
@@ -77,7 +76,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             password,
         )
         .cli("user update")
-        .does("Another password of one's own; other sessions end"),
+        .does("Change your password; ends your other sessions"),
         Endpoint::post::<Empty, LinkView, _>(
             "createLoginLink",
             "/login-links",
@@ -85,7 +84,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             link,
         )
         .cli("console")
-        .does("A link of one use that logs the local administrator in; for this machine's own token alone")
+        .does("Create a single-use administrator login link; requires the local token")
         .alone()
         .early(),
     ]
@@ -99,12 +98,12 @@ async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
         (Some(user), None) => (user.as_str(), Via::Password),
         (None, Some(_)) => (LOCAL_USER, Via::Link),
         (Some(_), Some(_)) | (None, None) => {
-            return Err(OperationError::usage("log in by user and password, or by link"));
+            return Err(OperationError::usage("specify either user and password, or link"));
         }
     };
     if let Some(wait) = call.api.attempts.lock().wait(user, &address, now) {
         let wait_s = wait.as_secs() + 1;
-        let message = format!("too many wrong passwords: wait {wait_s} s");
+        let message = format!("too many failed login attempts: retry in {wait_s} s");
         let error = OperationError::new(Problem::TooMany, "too_many_attempts", message);
         return Err(OperationError { retry_after_s: Some(wait_s), ..error });
     }
@@ -129,12 +128,12 @@ async fn login(call: Arc<Call>) -> Result<Reply, OperationError> {
         call.api.attempts.lock().wrong(user, &address, now);
         note(&call, user, via, AuditPhase::Refused).await?;
         let what = if via == Via::Link {
-            "the link is not known, used or too old"
+            "the login link is invalid, expired or already used"
         } else {
-            "wrong user or password"
+            "incorrect user name or password"
         };
         return Err(gate::unauthenticated(what)
-            .hint("a fresh link: shardline console; users: shardline user list"));
+            .hint("run `shardline console` for a new link, or `shardline user list` for users"));
     };
     call.api.attempts.lock().right(user);
     note(&call, user, via, AuditPhase::Done).await?;
@@ -162,7 +161,7 @@ fn cookie(call: &Call, key: &str, life_s: u64) -> String {
     format!("{name}={key}; HttpOnly; SameSite=Strict; Path=/; Max-Age={life_s}{secure}")
 }
 
-/// Notes who came in, and who did not.
+/// Records a successful or failed login in the audit log.
 async fn note(call: &Call, user: &str, via: Via, phase: AuditPhase) -> Result<(), OperationError> {
     let cut = user.floor_char_boundary(128);
     let note = AuditNote {
@@ -182,7 +181,7 @@ async fn note(call: &Call, user: &str, via: Via, phase: AuditPhase) -> Result<()
 }
 
 async fn session(call: Arc<Call>) -> Result<Reply, OperationError> {
-    // No 401: a page asks this first, and browsers report each of those as an error.
+    // Not a 401: the console calls this first, and browsers log every 401 as an error.
     let known = !call.identity.user.is_empty();
     Reply::of(&known.then(|| SessionInfo::from(&call.identity)))
 }
@@ -203,11 +202,15 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     let user = call.operations().access.access().users.get(&name).cloned();
     let user = user.ok_or_else(|| {
         OperationError::precondition("no_password", format!("{name} has no password"))
-            .hint("only users of the catalog have one: shardline user add")
+            .hint("only console users have passwords; add one with `shardline user add`")
     })?;
     let address = gate::source(call.source);
     if call.api.attempts.lock().wait(&name, &address, now).is_some() {
-        return Err(OperationError::new(Problem::TooMany, "too_many_attempts", "wait a moment"));
+        return Err(OperationError::new(
+            Problem::TooMany,
+            "too_many_attempts",
+            "too many attempts",
+        ));
     }
     let right = call.api.passwords.verify(request.old, Some(user.password_hash.clone())).await?;
     if !right {
@@ -215,7 +218,7 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
         return Err(OperationError::new(
             Problem::Forbidden,
             "wrong_password",
-            "the old password is wrong",
+            "the current password is incorrect",
         ));
     }
     let password_hash = call.api.passwords.hash(request.new).await?;
@@ -224,16 +227,16 @@ async fn password(call: Arc<Call>) -> Result<Reply, OperationError> {
     if let Some(key) = &call.session_key {
         call.api.logins.lock().renew(key, since);
     }
-    call.note_after(&"another password");
+    call.note_after(&"password changed");
     Reply::of(&Empty {})
 }
 
 async fn link(call: Arc<Call>) -> Result<Reply, OperationError> {
     let Empty {} = call.body()?;
     if call.identity.via != Via::Local {
-        let message = "a link is made for whoever may read the cluster's folder";
+        let message = "a login link requires the local token from the cluster directory";
         return Err(OperationError::new(Problem::Forbidden, "forbidden", message)
-            .hint("run `shardline console` on the machine of the cluster"));
+            .hint("run `shardline console` on the cluster's host"));
     }
     let expires_unix_s = unix_s() + LINK_LIFE.as_secs();
     Reply::of(&LinkView { link: call.api.login_link()?, expires_unix_s })

@@ -1,4 +1,4 @@
-//! Shards: listed, added, drained, removed.
+//! Endpoints to list, add, drain and remove shards.
 
 use super::Empty;
 use crate::{
@@ -15,19 +15,18 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<Listing<ShardView>, _>("listShards", "/shards", READ, list)
             .cli("shard list")
-            .does("All shards, with what they have"),
+            .does("List shards and the data they own"),
         Endpoint::post::<AddRequest, ShardView, _>("addShard", "/shards:add", CHANGE, add)
             .cli("shard add")
-            .does("Adds a shard: its server gets every definition")
+            .does("Add a shard and copy the schema to its server")
             .keyed(),
         Endpoint::get::<ShardView, _>("getShard", "/shards/{name}", READ, show)
             .cli("shard show")
-            .does("One shard"),
+            .does("Show a shard"),
         Endpoint::post::<StartRequest, Started, _>(
             "drainShard",
             "/shards/{name}:drain",
@@ -35,7 +34,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             drain,
         )
         .cli("shard drain")
-        .does("Moves all data away from a shard")
+        .does("Move all data off a shard")
         .makes_job(),
         Endpoint::post::<Empty, ShardView, _>(
             "undrainShard",
@@ -44,7 +43,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             undrain,
         )
         .cli("shard drain")
-        .does("Lets new data go to a shard again"),
+        .does("Allow new data on a draining shard again"),
         Endpoint::post::<Empty, ShardView, _>(
             "removeShard",
             "/shards/{name}:remove",
@@ -52,7 +51,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             remove,
         )
         .cli("shard remove")
-        .does("Takes away a shard that has no data"),
+        .does("Remove an empty shard"),
     ]
 }
 

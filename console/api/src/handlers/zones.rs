@@ -1,4 +1,4 @@
-//! Zones.
+//! Endpoints for zones.
 
 use super::Empty;
 use crate::{
@@ -16,12 +16,11 @@ use std::sync::Arc;
 const READ: Rule = Rule::Any(&[Scope::Read]);
 const CHANGE: Rule = Rule::Any(&[Scope::Change]);
 
-/// The operations.
 pub(super) fn table() -> Vec<Endpoint> {
     vec![
         Endpoint::get::<Listing<ZoneView>, _>("listZones", "/zones", READ, list)
             .cli("zone list")
-            .does("All zones, with the servers, proxies and metadata nodes there"),
+            .does("List zones with their servers, proxies and metadata nodes"),
         Endpoint::post::<ZoneMembers, Listing<ZoneView>, _>(
             "assignZone",
             "/zones/{name}:assign",
@@ -29,7 +28,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             assign,
         )
         .cli("zone assign")
-        .does("Says that machines or processes are in a zone"),
+        .does("Assign hosts or processes to a zone"),
         Endpoint::post::<ZoneMembers, Listing<ZoneView>, _>(
             "releaseZone",
             "/zones:release",
@@ -37,7 +36,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             release,
         )
         .cli("zone release")
-        .does("Says that machines or processes are in no zone"),
+        .does("Remove hosts or processes from their zone"),
         Endpoint::post::<Empty, ZoneSwitched, _>(
             "switchZoneOver",
             "/zones/{name}:switchover",
@@ -45,7 +44,7 @@ pub(super) fn table() -> Vec<Endpoint> {
             switch_over,
         )
         .cli("zone switchover")
-        .does("Makes replicas of a zone the primaries of their shards"),
+        .does("Promote the replicas in a zone to primaries"),
     ]
 }
 

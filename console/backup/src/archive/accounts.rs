@@ -1,10 +1,10 @@
-//! Leaves statements about accounts out of a log that is applied to servers with accounts of their own.
+//! Filters account statements out of a binlog that is replayed on servers with their own accounts.
 
 use std::io::{self, BufRead, Write};
 
-/// What ends a statement in the text of `mariadb-binlog`, at the end of a line.
+/// Statement terminator in `mariadb-binlog` output, at the end of a line.
 const END: &[u8] = b"/*!*/;";
-/// How such statements begin.
+/// Prefixes of account management statements.
 const ABOUT_ACCOUNTS: [&str; 12] = [
     "CREATE USER",
     "CREATE OR REPLACE USER",
@@ -19,14 +19,14 @@ const ABOUT_ACCOUNTS: [&str; 12] = [
     "SET PASSWORD",
     "SET DEFAULT ROLE",
 ];
-/// Takes its place, since each transaction's number is to be used: it changes nothing.
+/// A no-op that replaces a dropped statement, because every GTID must be consumed.
 const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS `_shardline`\n/*!*/;\n";
 
-/// Copies a log's text without them.
+/// Copies decoded binlog text, replacing account statements with a no-op.
 pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> io::Result<()> {
     let (mut line, mut inside, mut dropped) = (Vec::new(), false, false);
     while text.read_until(b'\n', &mut line)? > 0 {
-        // Between statements there are comments.
+        // Lines between statements are comments.
         if !inside && !line.starts_with(b"#") {
             (inside, dropped) = (true, is_about_accounts(&line));
         }

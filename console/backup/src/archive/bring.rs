@@ -1,4 +1,4 @@
-//! Brings a moment back onto servers that are new: each shard's dump, then its log up to there.
+//! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
 use super::{
     accounts::without_accounts,
@@ -33,33 +33,33 @@ use std::{
     sync::Arc,
 };
 
-/// The longest packet, as the servers take it.
+/// The largest packet size that the servers accept.
 const PACKETS: &str = "--max-allowed-packet=1G";
 
-/// A moment of an archive that can be brought back.
+/// A recovery point in an archive, with the plan to restore each shard to it.
 #[derive(Clone, Debug)]
 pub struct Past {
     place: Place,
     point: Point,
-    /// The catalog of that moment.
+    /// The catalog at the recovery point.
     pub catalog: Catalog,
     routes: BTreeMap<ShardId, Route>,
 }
 
-/// Where a shard comes back.
+/// The restore target of one shard.
 #[derive(Clone, Debug)]
 pub struct Home {
-    /// Its server: new, and nobody else uses it.
+    /// A new server that nothing else uses.
     pub address: ServerAddress,
-    /// A name for files that are needed for a while.
+    /// Base path for temporary files.
     pub scratch: std::path::PathBuf,
 }
 
 impl Past {
-    /// Looks for the last point before a moment, or the last of all, and the way there.
+    /// Plans a restore to the last recovery point at or before `at_ms` (`None`: the latest).
     ///
     /// # Errors
-    /// There is none, or a shard has no dump that leads there.
+    /// There is no such point, or a shard has no dump from which to reach it.
     pub fn find(folder: &Path, at_ms: Option<u64>) -> Result<Self, OperationError> {
         let place = Place::at(folder)?;
         if place.about()?.is_none() {
@@ -74,30 +74,30 @@ impl Past {
         for (shard, reached) in &point.shards {
             let (bases, runs) = (place.bases(*shard)?, place.runs(*shard)?);
             let way = route(&bases, &runs, reached).ok_or_else(|| {
-                let message = format!("shard {shard} has no dump from before that moment");
+                let message = format!("shard {shard} has no dump from before the requested time");
                 OperationError::precondition("no_dump", message)
-                    .hint("take a later one: shardline backup archive show")
+                    .hint("choose a later time: shardline backup archive show")
             })?;
             routes.insert(*shard, way);
         }
         Ok(Self { place, point, catalog, routes })
     }
 
-    /// What its shards are called, and whether they compute.
+    /// Each shard's name, and whether it is a compute node.
     pub fn shard_names(&self) -> Vec<(String, bool)> {
         let shards = self.catalog.shards.values();
         shards.map(|shard| (shard.name.clone(), self.catalog.is_computing(shard.id))).collect()
     }
 
-    /// When it is, in milliseconds since 1970.
+    /// Time of the recovery point, in Unix milliseconds.
     pub fn at_ms(&self) -> u64 {
         self.point.at_ms
     }
 
-    /// Loads all shards, and leaves them as after a crash at that moment.
+    /// Restores all shards to the state that a crash at the recovery point would have left.
     ///
     /// # Errors
-    /// A file is damaged or a server refuses something. The servers are of no use then.
+    /// A file is corrupt or a server returns an error. The servers are then unusable.
     pub async fn bring(
         &self,
         homes: &BTreeMap<ShardId, Home>,
@@ -105,7 +105,7 @@ impl Past {
     ) -> Result<(), OperationError> {
         let past = self.clone();
         let past = blocking(move || past.whole()).await?;
-        // Who loses power meanwhile begins anew. One client alone would wait for the disk at each transaction.
+        // Avoid a flush per transaction: after a power loss the restore starts over anyway.
         let usual = hurry(homes, login).await?;
         past.load_all(homes, login).await?;
         for (shard, settings) in usual {
@@ -127,7 +127,9 @@ impl Past {
             let (past, shard, route) = (Arc::new(self.clone()), *shard, route.clone());
             let login = login.clone();
             async move {
-                let missing = || OperationError::failed("shard", format!("no server for {shard}"));
+                let missing = || {
+                    OperationError::failed("shard", format!("no target server for shard {shard}"))
+                };
                 let home = home.ok_or_else(missing)?;
                 let kit = kit_of(&home, &login).await?;
                 blocking(move || past.load(shard, &route, &home, &login, &kit)).await
@@ -136,11 +138,11 @@ impl Past {
         futures_util::future::join_all(loads).await.into_iter().collect()
     }
 
-    /// Puts the files of those shards in their place that were copied as files, before their servers are started. It
-    /// blocks its thread.
+    /// Unpacks physical dumps into the data directories of their shards. Call it before starting
+    /// the servers. Blocks the thread.
     ///
     /// # Errors
-    /// A file is damaged, or a program is missing.
+    /// A file is corrupt, or a required binary is missing.
     pub fn unpack(
         &self,
         programs: &Programs,
@@ -151,7 +153,7 @@ impl Past {
             let name = self.catalog.shards.get(shard).map(|shard| &shard.name);
             if let Some(name) = name.filter(|_| route.base.form == Form::Files) {
                 let copy = self.place.dump(*shard, route.base.began_ms, Form::Files);
-                tracing::info!(%shard, bytes = route.base.bytes, "puts a server's files in their place");
+                tracing::info!(%shard, bytes = route.base.bytes, "unpacking physical dump");
                 dump::check(&mut open(&copy)?, &route.base)?;
                 unpack(&copy, &data(name), programs, login)?;
             }
@@ -159,7 +161,7 @@ impl Past {
         Ok(())
     }
 
-    /// The dump and its logs, one after the other.
+    /// Loads a shard's dump, then replays its binlog ranges in order.
     fn load(
         &self,
         shard: ShardId,
@@ -172,11 +174,11 @@ impl Past {
             LoginFile::write(&home.scratch, &home.address, login, kit.dialect)?,
             home.scratch.with_extension("said"),
         );
-        // Files are there already.
+        // A physical dump has already been unpacked.
         if route.base.form == Form::Statements {
             let path = self.place.dump(shard, route.base.began_ms, Form::Statements);
             dump::check(&mut open(&path)?, &route.base)?;
-            tracing::info!(%shard, bytes = route.base.bytes, "loads a shard's dump");
+            tracing::info!(%shard, bytes = route.base.bytes, "loading shard dump");
             self.run_client(kit, &login, &log, |mut stdin| {
                 stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
                 let dump = zstd::Decoder::new(open(&path).map_err(io::Error::other)?);
@@ -190,7 +192,7 @@ impl Past {
         Ok(())
     }
 
-    /// Gives a client what is written to it, to its end.
+    /// Runs the command-line client to completion, with `write` feeding its stdin.
     fn run_client(
         &self,
         kit: &Kit,
@@ -204,12 +206,12 @@ impl Past {
         let mut client = tool.start(&mut client)?;
         let written = client.stdin.take().map_or(Ok(()), write);
         let status = client.wait().map_err(|error| tool.failed(&error.to_string()))?;
-        // What the server said tells more than that nobody read on.
+        // The server's error is more useful than a broken pipe.
         tool.ended(status, log)?;
         written.map_err(|error| tool.failed(&error.to_string()))
     }
 
-    /// Applies a stretch of a log.
+    /// Replays one binlog range.
     fn replay(
         &self,
         shard: ShardId,
@@ -219,11 +221,11 @@ impl Past {
         log: &Path,
     ) -> Result<(), OperationError> {
         let files = behind(self.place.logs(shard, stretch.run), &stretch.from)?;
-        tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "applies a shard's log");
+        tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "replaying shard binlog");
         let (mut reader, tool) = (kit.command(Tool::Binlog)?, kit.tool(Tool::Binlog));
         reader.args(["--no-defaults", "--verify-binlog-checksum"]);
         match (&stretch.from, &stretch.to) {
-            // What is there is not read, nor what comes behind.
+            // Skip transactions that are already applied or lie past the target.
             (from, Reach::Mysql(to)) => {
                 let wanted = match from {
                     Reach::Mysql(from) => to.without(from),
@@ -256,7 +258,7 @@ impl Past {
         Ok(())
     }
 
-    /// The same moment, where shards go on to what others stand on. It blocks its thread.
+    /// Advances shards past the recovery point as needed for a consistent cut. Blocks the thread.
     fn whole(mut self) -> Result<Self, OperationError> {
         if self.point.shards.len() < 2 {
             return Ok(self);
@@ -266,10 +268,9 @@ impl Past {
             trails.insert(*shard, trail(&self.place, *shard, at)?);
         }
         let steps = steps_on(&trails).ok_or_else(|| {
-            let message =
-                "the moment is too close to a failover to tell which transactions were whole";
+            let message = "cannot find a consistent recovery point this close to a failover";
             OperationError::precondition("failover", message)
-                .hint("take one that is ten seconds earlier, or later")
+                .hint("choose a time 10 s earlier or later")
         })?;
         for ((shard, at), route) in self.point.shards.iter_mut().zip(self.routes.values_mut()) {
             let Some(count) = steps.get(shard) else { continue };
@@ -280,7 +281,7 @@ impl Past {
         Ok(self)
     }
 
-    /// Checks that a shard is where it should be.
+    /// Verifies that a shard has reached its target GTID position.
     async fn check(&self, shard: ShardId, server: &mut Server) -> Result<(), OperationError> {
         let has_logs = self.routes.get(&shard).is_some_and(|route| !route.stretches.is_empty());
         let dialect = Dialect::of_server(server).await?;
@@ -289,7 +290,8 @@ impl Past {
         let at: Reach = at.unwrap_or_default();
         match self.point.shards.get(&shard) {
             Some(wanted) if has_logs && !at.has(&wanted.gtid) => {
-                let message = format!("shard {shard} came to {at}, not to {}", wanted.gtid);
+                let message =
+                    format!("shard {shard} was restored to {at} instead of {}", wanted.gtid);
                 Err(OperationError::failed("incomplete", message))
             }
             _ => Ok(()),
@@ -303,7 +305,7 @@ fn open(path: &Path) -> Result<File, OperationError> {
     })
 }
 
-/// Lets new servers acknowledge what is not on the disk yet. Returns for each the statement that ends this.
+/// Disables flushing at commit. Returns the statement that restores each server's settings.
 async fn hurry(
     homes: &BTreeMap<ShardId, Home>,
     login: &Account,
@@ -314,14 +316,19 @@ async fn hurry(
         let asked = "SELECT CONCAT('SET GLOBAL sync_binlog = ', @@global.sync_binlog, \
              ', GLOBAL innodb_flush_log_at_trx_commit = ', @@global.innodb_flush_log_at_trx_commit)";
         let said = server.texts(asked).await?.into_iter().flatten().next();
-        let nothing = || OperationError::failed("settings", format!("shard {shard} says nothing"));
+        let nothing = || {
+            OperationError::failed(
+                "settings",
+                format!("shard {shard} did not return its durability settings"),
+            )
+        };
         usual.insert(*shard, said.ok_or_else(nothing)?);
         server.run("SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 0").await?;
     }
     Ok(usual)
 }
 
-/// The lives of proxies that have left something on a shard.
+/// The proxy incarnations recorded on a shard.
 pub async fn lives(server: &mut Server) -> Result<BTreeSet<Incarnation>, OperationError> {
     let known = "SELECT 1 FROM information_schema.tables WHERE table_schema = '_shardline' AND table_name = 'incarnation'";
     if server.rows(known).await?.is_empty() {
@@ -331,7 +338,7 @@ pub async fn lives(server: &mut Server) -> Result<BTreeSet<Incarnation>, Operati
     Ok(rows.iter().filter_map(|row| Some(Incarnation(number(row.first()?)))).collect())
 }
 
-/// The catalog that a cluster begins with which has a shard on each of these servers and nothing else of the old one.
+/// Builds the initial catalog of a restored cluster: `past` with its shards moved to `homes`.
 pub fn transplanted(past: &Catalog, homes: &BTreeMap<ShardId, Home>) -> Catalog {
     let moved = |shard: &Arc<Shard>| match homes.get(&shard.id) {
         Some(home) => Arc::new(Shard {
@@ -346,7 +353,7 @@ pub fn transplanted(past: &Catalog, homes: &BTreeMap<ShardId, Home>) -> Catalog 
         barrier: None,
         table_locks: BTreeMap::new(),
         handovers: BTreeMap::new(),
-        // Schedules, receivers of alarms and the like are the old cluster's.
+        // Schedules, alarm receivers and other records belong to the old cluster.
         records: Arc::default(),
         ..past.clone()
     }
@@ -360,5 +367,6 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
 ) -> Result<T, OperationError> {
     let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(|error| OperationError::failed("broken", format!("a worker ended: {error}")))?
+    ended
+        .map_err(|error| OperationError::failed("broken", format!("worker task failed: {error}")))?
 }

@@ -1,4 +1,4 @@
-//! The files of one of MySQL's servers: it clones itself into a folder, which goes into the archive as `tar`.
+//! Physical dumps of MySQL: the server clones itself into a directory, which is archived as `tar`.
 
 use super::{
     dump::{Source, Stood, compressed},
@@ -19,12 +19,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a server may take to bring its files to one moment.
+/// Timeout for running a server on cloned files, including crash recovery.
 const RUN_MAX: Duration = Duration::from_secs(3_600);
 const PAUSE: Duration = Duration::from_millis(50);
-/// Whom the new server knows besides: those of the servers themselves.
+/// System accounts, which the new server keeps.
 const SYSTEM: &str = "'root', 'mysql.sys', 'mysql.session', 'mysql.infoschema'";
-/// Tables with accounts and their rights.
+/// The grant tables.
 const RIGHTS: [&str; 8] = [
     "user",
     "global_grants",
@@ -35,7 +35,7 @@ const RIGHTS: [&str; 8] = [
     "procs_priv",
     "proxies_priv",
 ];
-/// A server that nobody reaches, that does nothing by itself and numbers no transaction.
+/// Options for an isolated server: no network, replication, events or binlog.
 const ALONE: [&str; 8] = [
     "--no-defaults",
     "--skip-networking",
@@ -47,12 +47,12 @@ const ALONE: [&str; 8] = [
     "--performance-schema=OFF",
 ];
 
-/// A folder for its owner alone, with a server's own in it; gone with this value.
+/// An owner-only scratch directory that holds a data directory. Removed on drop.
 struct Room(PathBuf);
 
 impl Room {
     fn new(path: &Path) -> Result<Self, OperationError> {
-        // What one that was killed has left.
+        // Remove leftovers of a killed process.
         drop(fs::remove_dir_all(path));
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.and_then(|()| path.canonicalize()).map(Room).map_err(|error| disk(path, &error))
@@ -62,7 +62,7 @@ impl Room {
         self.0.join("data")
     }
 
-    /// Starts a server on the files, which runs these lines and ends. All that they have, as a set of transactions.
+    /// Starts a server on the files, runs `sql` and shuts down. Returns its `gtid_executed`.
     fn run(&self, mut server: Command, sql: &str) -> Result<String, OperationError> {
         let (script, has) = (self.0.join("start.sql"), self.0.join("has"));
         let told = quote_string(&has.display().to_string());
@@ -82,7 +82,7 @@ impl Room {
         let log = File::create(&said).map_err(|error| disk(&said, &error))?;
         let mut server =
             tool.start(server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?;
-        // After a line that fails it would go on as a server.
+        // If a statement fails, the server keeps running instead of shutting down.
         let deadline = Instant::now() + RUN_MAX;
         let status = loop {
             match server.try_wait().map_err(|error| tool.failed(&error.to_string()))? {
@@ -93,7 +93,7 @@ impl Room {
             std::thread::sleep(PAUSE);
         };
         tool.ended(status, &said)?;
-        // The next server of these files is another one.
+        // The next server on these files must get a new `server_uuid`.
         let own = self.data().join("auto.cnf");
         fs::remove_file(&own).map_err(|error| disk(&own, &error))?;
         fs::read_to_string(&has).map_err(|error| disk(&has, &error))
@@ -110,7 +110,7 @@ fn disk(path: &Path, error: &io::Error) -> OperationError {
     OperationError::failed("disk", format!("{}: {error}", path.display()))
 }
 
-/// Copies a server of this machine and this user into the archive. It blocks its thread.
+/// Clones a server that runs on this host as this user into the archive. Blocks the thread.
 pub(super) fn take(
     place: &Place,
     shard: ShardId,
@@ -129,9 +129,11 @@ pub(super) fn take(
     run(Tool::MysqlClient, client, &room.0.join("said"), |mut stdin| {
         stdin.write_all(sql.as_bytes())
     })?;
-    // Only a clone that has run knows what it has. It is nobody's replica.
+    // A clone reports its GTID set only once started. Also clear its replication settings.
     let has = room.run(kit.command(Tool::Server)?, "RESET REPLICA ALL;\n")?;
-    let has = has.parse().map_err(|_| Tool::MysqlServer.failed("it does not say what it has"))?;
+    let has = has
+        .parse()
+        .map_err(|_| Tool::MysqlServer.failed("cannot parse the clone's gtid_executed"))?;
     let packed = compressed(place, &path, began_ms, Form::Files, |out| {
         let mut files = tar::Builder::new(out);
         files.append_dir_all("data", room.data())?;
@@ -141,7 +143,7 @@ pub(super) fn take(
     Ok((base, Stood::Had(has)))
 }
 
-/// As [`super::files::unpack`].
+/// Unpacks a clone into `data` and replaces its non-system accounts with `account`.
 pub(super) fn unpack(
     copy: &Path,
     data: &Path,

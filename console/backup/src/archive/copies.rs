@@ -1,5 +1,6 @@
-//! A copy of an archive in a bucket, for when its machine is lost: its files in pieces, as they grow, encrypted if there
-//! are keys. What points to something comes after it, so that a copy that breaks off is whole up to a moment.
+//! Mirrors an archive to a bucket, in case its host is lost. Files are uploaded in chunks as they
+//! grow, encrypted if keys are set. Data is uploaded before the records that refer to it, so an
+//! interrupted mirror is consistent up to some point in time.
 
 use super::{keeper::Health, place::Place};
 use crate::logical::{
@@ -20,31 +21,30 @@ use std::{
     time::Duration,
 };
 
-/// Between two rounds.
+/// Interval between upload rounds.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The most bytes of a piece.
 const PIECE_MAX: u64 = 8 << 20;
-/// A last piece with fewer is written anew with what has come behind it.
+/// A final chunk with fewer bytes is uploaded again together with the newly appended data.
 const PIECE_MIN: u64 = 256 << 10;
-/// The largest piece that is read: encryption adds little.
+/// Maximum size of a downloaded chunk, in bytes. Leaves room for encryption overhead.
 const READ_MAX: u64 = 2 * PIECE_MAX;
-/// Where the cluster's name stands, which is not encrypted.
+/// Path of the unencrypted object that holds the cluster name.
 const ABOUT: [&str; 2] = ["about", "cluster"];
 
-/// From a byte of a file up to another one.
+/// The byte range of a chunk; the end is exclusive.
 type Piece = (u64, u64);
-/// Pieces by the file's name, in order.
+/// Each file's chunks in order, by file name.
 type Pieces = BTreeMap<String, Vec<Piece>>;
 
-/// Where copies go.
+/// The destination of an archive mirror.
 pub struct Copies {
-    /// The bucket.
+    /// The destination bucket.
     pub bucket: Bucket,
-    /// Whom they are encrypted for.
+    /// Public keys that chunks are encrypted to.
     pub recipients: Recipients,
 }
 
-/// Names of files and their lengths: those with data, and those that point to them.
+/// Lists the names and sizes of the record files if `records`, otherwise of the data files.
 fn files(place: &Place, records: bool) -> Vec<(String, u64)> {
     fn walk(folder: &Path, before: &str, all: &mut Vec<(String, u64)>) {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -66,7 +66,7 @@ fn is_record(name: &str) -> bool {
     name.ends_with(".json") || name.ends_with(".jsonl")
 }
 
-/// Dumps and files of logs. What else is there for a while is nobody's business: logins are among it.
+/// Matches dumps and binlog files. Temporary files, which include credentials, are excluded.
 fn is_data(name: &str) -> bool {
     let is_of_log = |folder: &str| folder.starts_with("log-");
     match name.split('/').collect::<Vec<_>>()[..] {
@@ -85,7 +85,7 @@ fn piece(name: &str) -> Option<Piece> {
     Some((start.parse().ok()?, end.parse().ok()?))
 }
 
-/// The pieces that a bucket has, and those that longer ones with the same beginning have replaced.
+/// Lists the current chunks in a bucket, and those superseded by a longer one at the same offset.
 async fn listed(bucket: &Bucket) -> Result<(Pieces, Vec<(String, Piece)>), OperationError> {
     let (mut all, mut replaced) = (Pieces::new(), Vec::new());
     for found in bucket.names().await? {
@@ -109,7 +109,7 @@ async fn listed(bucket: &Bucket) -> Result<(Pieces, Vec<(String, Piece)>), Opera
 }
 
 impl Copies {
-    /// Copies what there is, again and again, until it is told to stop.
+    /// Uploads new data periodically until shutdown.
     pub async fn run(
         self,
         place: Place,
@@ -126,7 +126,7 @@ impl Copies {
             match copied {
                 Ok(()) => (health.copies, health.copied_ms) = (None, Some(began)),
                 Err(error) => {
-                    // What is there is looked up anew.
+                    // List the bucket again in the next round.
                     known = None;
                     health.copies = Some(error.message);
                 }
@@ -151,7 +151,7 @@ impl Copies {
                 none.insert(all)
             }
         };
-        // What these point to is there by now, and is copied before them.
+        // List records first, so the data they refer to exists and is uploaded before them.
         let records = files(place, true);
         let data = files(place, false);
         for (file, length) in data.iter().chain(&records) {
@@ -168,7 +168,7 @@ impl Copies {
         Ok(())
     }
 
-    /// Refuses a place with the archive of another cluster.
+    /// Claims the destination for `cluster`. Fails if it holds another cluster's archive.
     async fn take(&self, cluster: &str) -> Result<(), OperationError> {
         let [folder, name] = ABOUT;
         match self.bucket.read(folder, name, 1 << 10).await? {
@@ -176,13 +176,15 @@ impl Copies {
             Some(found) if found == cluster.as_bytes() => Ok(()),
             Some(found) => {
                 let (place, found) = (self.bucket.url(), String::from_utf8_lossy(&found));
-                let message = format!("{place} has the archive of {found}: name another place");
+                let message = format!(
+                    "{place} holds the archive of cluster {found}; choose another location"
+                );
                 Err(OperationError::precondition("occupied", message))
             }
         }
     }
 
-    /// Copies a file up to a length.
+    /// Uploads the missing chunks of the first `length` bytes of a file.
     async fn copy(
         &self,
         place: &Place,
@@ -197,7 +199,7 @@ impl Copies {
             let new = (start, length.min(start + PIECE_MAX));
             let path = place.root().join(file);
             let bytes = match self.read(&path, new) {
-                // It was old.
+                // Retention has removed the file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 read => read.map_err(|error| failed("read", &path, &error))?,
             };
@@ -218,15 +220,15 @@ impl Copies {
         let copied = io::copy(&mut file.take(end - start), &mut out)?;
         match copied == end - start {
             true => out.finish(),
-            false => Err(io::Error::other("it has become shorter")),
+            false => Err(io::Error::other("the file was truncated")),
         }
     }
 }
 
-/// Brings a copy into a new folder. How many bytes that were.
+/// Downloads a mirror into a new directory and returns the number of bytes written.
 ///
 /// # Errors
-/// There is none, something of it is missing, no key fits, or the disk's.
+/// The mirror is missing or incomplete, no key matches, or an I/O error occurs.
 pub async fn fetch(
     bucket: &Bucket,
     keys: &Identities,
@@ -250,7 +252,8 @@ pub async fn fetch(
         let mut at = 0;
         for piece in pieces {
             let missing = || {
-                let message = format!("{}/{file} has no piece from byte {at} on", bucket.url());
+                let message =
+                    format!("{}/{file} is missing the chunk at offset {at}", bucket.url());
                 OperationError::precondition("damaged", message)
             };
             if piece.0 != at {
@@ -263,9 +266,9 @@ pub async fn fetch(
             };
             let written = written.map_err(|error| failed("write", &path, &error))?;
             if written != piece.1 - piece.0 {
-                let message = format!("{}/{file} is damaged, or encrypted", bucket.url());
+                let message = format!("{}/{file} is corrupt or encrypted", bucket.url());
                 return Err(OperationError::precondition("damaged", message)
-                    .hint("name a file with its secret key: --identity"));
+                    .hint("if it is encrypted, pass the secret key file with --identity"));
             }
             (at, bytes) = (piece.1, bytes + written);
         }

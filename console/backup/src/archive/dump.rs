@@ -1,4 +1,4 @@
-//! Dumps one shard as its server has it: the tables of all kinds, and what proxies keep there.
+//! Dumps one shard directly from its server, including all table types and the proxies' own tables.
 
 use super::{
     place::Place,
@@ -18,18 +18,18 @@ use std::{
     process::Stdio,
 };
 
-/// zstd's level.
+/// zstd compression level.
 const LEVEL: i32 = 3;
-/// The dump says within so many lines where its server's log was.
+/// Number of leading dump lines that are searched for the binlog position.
 const HEAD_LINES_MAX: usize = 200;
-/// How that line begins.
+/// Prefix of the line with the binlog position in a MariaDB dump.
 const WHERE: &str = "-- CHANGE MASTER TO MASTER_LOG_FILE='";
-/// How the set of transactions begins that a dump of MySQL's has.
+/// Prefix of the line with the GTID set in a MySQL dump.
 const PURGED: &str = "SET @@GLOBAL.GTID_PURGED=";
-/// Those of the servers themselves: a new server has its own.
+/// System databases. They are not dumped, because a new server has its own.
 const SYSTEM: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
 
-/// What a dump has, and how.
+/// Dump tool options for a logical dump.
 const STATEMENTS: [&str; 7] = [
     "--single-transaction",
     "--routines",
@@ -40,7 +40,7 @@ const STATEMENTS: [&str; 7] = [
     "--databases",
 ];
 
-/// The databases that a dump has.
+/// Whether a logical dump includes `database`.
 pub fn is_dumped(database: &str) -> bool {
     !SYSTEM.contains(&database)
 }
@@ -65,25 +65,25 @@ impl<W: Write> Write for Hashed<W> {
     }
 }
 
-/// Where a server's log was when it was copied.
+/// The binlog position at which a dump was taken.
 pub(super) enum Stood {
-    /// MariaDB's programs say a place in it.
+    /// Binlog coordinates, as MariaDB's tools report them.
     At(Position),
-    /// MySQL's say all that was in it.
+    /// The executed GTID set, as MySQL's tools report it.
     Had(Reach),
 }
 
-/// A server that is to be copied.
+/// The server to dump.
 pub(super) struct Source<'a> {
     pub(super) kit: &'a Kit,
     pub(super) address: &'a ServerAddress,
     pub(super) account: &'a Account,
-    /// What its statements are taken of; with its files come all.
+    /// Databases in a logical dump. A physical dump includes all databases.
     pub(super) databases: &'a [String],
 }
 
-/// Copies a server into the archive and says where its log was then. It takes as long as reading all rows does, and
-/// blocks its thread.
+/// Dumps a server into the archive and returns the dump's record and binlog position. Blocks the
+/// thread for as long as it takes to read all rows.
 pub(super) fn dump(
     place: &Place,
     shard: ShardId,
@@ -115,15 +115,17 @@ pub(super) fn dump(
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = tool.start(command.stderr(place.create(&log)?))?;
     let written = compressed(place, &path, began_ms, form, |out| {
-        let mut said =
-            child.stdout.take().ok_or_else(|| io::Error::other("a program has no output"))?;
+        let mut said = child
+            .stdout
+            .take()
+            .ok_or_else(|| io::Error::other("cannot capture the tool's output"))?;
         Ok(match (form, source.kit.dialect) {
             (Form::Statements, Dialect::Mariadb) => copy_from_head(said, out)?.map(Stood::At),
             (Form::Statements, Dialect::Mysql) => copy_with_set(said, out)?.map(Stood::Had),
             (Form::Files, _) => io::copy(&mut said, out).map(|_| None)?,
         })
     });
-    // One that is not read any more ends by itself.
+    // Closing the pipe makes the tool exit.
     drop(child.stdout.take());
     let status = child.wait().map_err(|error| tool.failed(&error.to_string()))?;
     let ended = tool.ended(status, &log);
@@ -131,13 +133,13 @@ pub(super) fn dump(
     drop((fs::remove_file(&log), fs::remove_dir_all(&scratch)));
     let dumped = ended.and(written).and_then(|(base, at)| {
         let at = at.or_else(|| told.lines().rev().find_map(copied_place).map(Stood::At));
-        let at = at.ok_or_else(|| tool.failed("it does not say where the log was"))?;
+        let at = at.ok_or_else(|| tool.failed("its output has no binlog position"))?;
         Ok((base, at))
     });
     dumped.inspect_err(|_| drop(fs::remove_file(&path)))
 }
 
-/// Writes the file of a dump; its record, but for where it stands in the logs.
+/// Writes a compressed dump file. The returned record has `run` and `has` unset.
 pub(super) fn compressed<T>(
     place: &Place,
     path: &Path,
@@ -157,7 +159,7 @@ pub(super) fn compressed<T>(
     Ok((Base { began_ms, run: 0, form, has, bytes, sha256 }, written))
 }
 
-/// Copies a dump; where its server's log was, as it says at its head.
+/// Copies a MariaDB dump and returns the binlog coordinates in its header.
 pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option<Position>> {
     let (mut said, mut line, mut at) = (BufReader::with_capacity(1 << 20, said), Vec::new(), None);
     for _ in 0..HEAD_LINES_MAX {
@@ -173,7 +175,7 @@ pub fn copy_from_head(said: impl Read, mut out: impl Write) -> io::Result<Option
     Ok(at)
 }
 
-/// Copies a dump of MySQL's; all that its server's log had, as it says at its head.
+/// Copies a MySQL dump and returns the GTID set in its header.
 fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<Reach>> {
     let (mut said, mut line) = (BufReader::with_capacity(1 << 20, said), Vec::new());
     let mut set = None::<String>;
@@ -196,21 +198,21 @@ fn copy_with_set(said: impl Read, mut out: impl Write) -> io::Result<Option<Reac
     Ok(set.and_then(|set| set.trim_end().strip_suffix("';")?.parse().ok()))
 }
 
-/// `-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;`
+/// Parses `-- CHANGE MASTER TO MASTER_LOG_FILE='binlog.000001', MASTER_LOG_POS=16553;`.
 fn log_place(line: &str) -> Option<Position> {
     let (file, rest) = line.strip_prefix(WHERE)?.split_once('\'')?;
     let digits = rest.strip_prefix(", MASTER_LOG_POS=")?.trim_end().strip_suffix(';')?;
     Some(Position { file: file.to_owned(), offset: digits.parse().ok()? })
 }
 
-/// `... binlog position: filename 'binlog.000001', position '920', GTID of the last change '0-7-4'`
+/// Parses `... binlog position: filename 'binlog.000001', position '920', ...`.
 fn copied_place(line: &str) -> Option<Position> {
     let (file, rest) = line.split_once("binlog position: filename '")?.1.split_once('\'')?;
     let digits = rest.strip_prefix(", position '")?.split_once('\'')?.0;
     Some(Position { file: file.to_owned(), offset: digits.parse().ok()? })
 }
 
-/// Refuses a dump whose file is not what was written.
+/// Verifies the SHA-256 checksum of a dump file.
 pub(super) fn check(file: &mut File, base: &Base) -> Result<(), OperationError> {
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
     let read = io::copy(file, &mut hashed);
@@ -218,8 +220,9 @@ pub(super) fn check(file: &mut File, base: &Base) -> Result<(), OperationError> 
     match read {
         Ok(_) if sound => Ok(()),
         Ok(_) => {
-            let message = format!("the dump {} is not what was written", base.began_ms);
-            Err(OperationError::precondition("damaged", message).hint("take an earlier moment"))
+            let message = format!("dump {} is corrupt: checksum mismatch", base.began_ms);
+            Err(OperationError::precondition("damaged", message)
+                .hint("restore to an earlier point in time"))
         }
         Err(error) => Err(OperationError::failed("disk", error.to_string())),
     }

@@ -1,4 +1,4 @@
-//! Makes the data folder of a new server of the files of another one.
+//! Creates the data directory of a new server from a physical dump.
 
 use super::tools::Tool;
 use shardline_admin::{dialect::Dialect, error::OperationError};
@@ -10,9 +10,9 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Whom the new server knows besides: those of the servers themselves.
+/// System accounts, which the new server keeps.
 const SYSTEM: &str = "'root', 'mysql', 'mariadb.sys', 'PUBLIC'";
-/// Tables with accounts and their rights.
+/// The grant tables.
 const RIGHTS: [&str; 7] = [
     "global_priv",
     "db",
@@ -23,8 +23,8 @@ const RIGHTS: [&str; 7] = [
     "roles_mapping",
 ];
 
-/// Unpacks a copy, brings it to one moment, and gives it the new cluster's account in place of all that were there. The
-/// folder has its name when it is whole.
+/// Unpacks and prepares a physical dump, and replaces its non-system accounts with `account`. The
+/// directory is renamed to `data` only when it is complete.
 pub(super) fn unpack(
     copy: &Path,
     data: &Path,
@@ -51,7 +51,7 @@ pub(super) fn unpack(
     preparing.arg(format!("--target-dir={}", draft.display()));
     run(Tool::Files, preparing, &said, |_| Ok(()))?;
 
-    // A server that reads statements and ends.
+    // In bootstrap mode the server runs the statements on stdin and exits.
     let mut server = Command::new(&programs.server);
     server.args(["--no-defaults", "--bootstrap", "--skip-log-bin"]).env_remove("NOTIFY_SOCKET");
     server.arg(format!("--datadir={}", draft.display()));
@@ -62,7 +62,7 @@ pub(super) fn unpack(
     if running_as_root() {
         server.arg("--user=root");
     }
-    // It is nobody's replica.
+    // Clear the replication position.
     let mut sql = "DELETE FROM mysql.gtid_slave_pos;\n".to_owned();
     for table in RIGHTS {
         sql.push_str(&format!("DELETE FROM mysql.{table} WHERE User NOT IN ({SYSTEM});\n"));
@@ -73,7 +73,7 @@ pub(super) fn unpack(
     fs::rename(&draft, data).map_err(disk)
 }
 
-/// Runs a program to its end, with what is written to it.
+/// Runs a tool to completion, with `write` feeding its stdin and `said` receiving its stderr.
 pub(super) fn run(
     tool: Tool,
     mut command: Command,
@@ -86,7 +86,7 @@ pub(super) fn run(
     let mut child = tool.start(&mut command)?;
     let written = child.stdin.take().map_or(Ok(()), write);
     let status = child.wait().map_err(broken)?;
-    // What the program said tells more than that it did not read on.
+    // The tool's error is more useful than a broken pipe.
     tool.ended(status, said)?;
     written.map_err(broken)
 }

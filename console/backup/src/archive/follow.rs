@@ -1,4 +1,4 @@
-//! Copies the log of a shard's primary, file by file and byte by byte, as it is written.
+//! Streams the binlog of a shard's primary into the archive as byte-identical files.
 
 use super::{
     log_file::{MAGIC, extent},
@@ -33,29 +33,29 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What was copied is on the disk after so long, while there is more.
+/// Interval between syncs to disk while events keep arriving.
 const SYNC_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// A server that is not the primary any more is read to the end of its log, for so long at most.
+/// Maximum time spent reading the rest of a former primary's binlog.
 const LAST_MAX: Duration = Duration::from_secs(5);
-/// Logs that are remembered after their end.
+/// Number of finished runs whose final position is remembered.
 const ENDED_MAX: usize = 16;
 
-/// How far a shard's log is copied.
+/// Archiving progress of one shard's binlog.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Copied {
-    /// The log that is being copied.
+    /// The run being copied, if any.
     pub(super) run: Option<Run>,
-    /// What is on the disk.
+    /// The transactions of the current run that are synced to disk.
     pub(super) reached: Reach,
-    /// The same of the logs before it.
+    /// The number and final position of each recently finished run.
     ended: VecDeque<(u32, Reach)>,
-    /// Why nothing is copied now.
+    /// Why copying is currently failing, if it is.
     pub(super) trouble: Option<String>,
 }
 
 impl Copied {
-    /// Whether a log is there up to a transaction; None while that may come.
+    /// Whether `run` is archived up to `gtid`; `None` while it may still get there.
     pub(super) fn has(&self, run: u32, gtid: &Reach) -> Option<bool> {
         if self.run.as_ref().is_some_and(|now| now.number == run) {
             return self.reached.has(gtid).then_some(true);
@@ -64,7 +64,7 @@ impl Copied {
         Some(ended.is_some_and(|(_, reached)| reached.has(gtid)))
     }
 
-    /// The log that was being copied goes no further.
+    /// Marks the current run as finished.
     fn end(&mut self) {
         if let Some(run) = self.run.take() {
             self.ended.retain(|(number, _)| *number != run.number);
@@ -76,7 +76,7 @@ impl Copied {
     }
 }
 
-/// One shard's log on its way into the archive.
+/// Archives the binlog of one shard.
 pub(super) struct Follower {
     pub(super) place: Place,
     pub(super) shard: ShardId,
@@ -86,7 +86,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Follows the shard's primary, whichever that is, until it is told to stop or the shard is gone.
+    /// Follows the shard's current primary until shutdown or until the shard is removed.
     pub(super) async fn run(&self, stop: &Shutdown) {
         while let Some(shard) = self.now() {
             let ended = self.follow(&shard, stop).await;
@@ -95,7 +95,7 @@ impl Follower {
             }
             self.copied.lock().end();
             let Err(error) = ended else { continue };
-            tracing::warn!(shard = shard.name, %error, "a log is not archived now");
+            tracing::warn!(shard = shard.name, %error, "binlog archiving failed; retrying");
             self.copied.lock().trouble = Some(error.message);
             if stop.or(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
                 return;
@@ -111,7 +111,7 @@ impl Follower {
         self.now().is_some_and(|shard| shard.primary == *address)
     }
 
-    /// Copies until the server is not the primary any more.
+    /// Copies the binlog until the server is no longer the primary.
     async fn follow(&self, shard: &Shard, stop: &Shutdown) -> Result<(), OperationError> {
         let mut server = Server::connect(&shard.name, &shard.primary, &self.account).await?;
         let begin = match self.resume(&mut server).await? {
@@ -120,7 +120,7 @@ impl Follower {
         };
         drop(server);
         let Begin { run, at, reached } = begin;
-        tracing::info!(shard = shard.name, run = run.number, %at, "a log is archived");
+        tracing::info!(shard = shard.name, run = run.number, %at, "archiving binlog");
         let lost = |error: shardline_mysql::connection::Error| {
             OperationError::unavailable("log", shardline_base::chain(&error))
         };
@@ -158,7 +158,7 @@ impl Follower {
         copied
     }
 
-    /// Where the last run goes on, if it is this server's log and still there.
+    /// Finds where to resume the last run, if it is this server's and the binlog is not purged.
     async fn resume(&self, server: &mut Server) -> Result<Option<Begin>, OperationError> {
         let Some(run) = self.place.runs(self.shard)?.pop() else { return Ok(None) };
         let Some(last) = self.place.logs(self.shard, run.number).pop() else { return Ok(None) };
@@ -186,7 +186,7 @@ impl Follower {
         if !same {
             return Ok(None);
         }
-        // What was broken off is copied again.
+        // Truncate a partial event; it is copied again.
         let opened = OpenOptions::new().write(true).open(&last);
         let cut = opened.and_then(|file| file.set_len(extent.end));
         cut.map_err(|error| OperationError::failed("files", error.to_string()))?;
@@ -194,7 +194,7 @@ impl Follower {
         Ok(Some(Begin { run, at, reached: extent.reached }))
     }
 
-    /// Begins a run, as far back as the one before it needs.
+    /// Starts a new run, from a binlog file old enough to continue the previous run if possible.
     async fn begin(&self, server: &mut Server) -> Result<Begin, OperationError> {
         let server_id = server_id(server).await?;
         let dialect = Dialect::of_server(server).await?;
@@ -215,7 +215,7 @@ impl Follower {
             }
         }
         let Some((file, start, joins)) = found else {
-            let message = "the server writes no log: log_bin is off";
+            let message = "binary logging is disabled on the server: log_bin is OFF";
             return Err(OperationError::precondition("no_log", message));
         };
         let number = old.map_or(0, |old| old.number) + 1;
@@ -225,13 +225,13 @@ impl Follower {
         Ok(Begin { run, at: Position { file, offset: MAGIC.len() as u64 }, reached })
     }
 
-    /// Whether a run has the very transactions that another server's file begins behind. Numbers alone do not tell: a
-    /// server that has died may have given them to something that nobody else has.
+    /// Whether `run` contains the exact transactions at `start`. Sequence numbers are not enough: a
+    /// failed primary may have used the same ones for transactions that were never replicated.
     fn has(&self, run: &Run, start: &Reach) -> Result<bool, OperationError> {
         let files = self.place.logs(self.shard, run.number);
         let wanted = match start {
             Reach::Mariadb(start) => start,
-            // Nobody else gives out the same numbers.
+            // MySQL GTIDs are unique across servers.
             Reach::Mysql(_) => {
                 for file in files.iter().rev() {
                     let extent = extent(file, None)?;
@@ -268,7 +268,7 @@ impl Follower {
     }
 }
 
-/// Where copying begins.
+/// The position from which a run is copied.
 struct Begin {
     run: Run,
     at: Position,
@@ -280,7 +280,7 @@ async fn server_id(server: &mut Server) -> Result<u32, OperationError> {
     Ok(rows.first().and_then(|row| row.first()?.parse().ok()).unwrap_or(0))
 }
 
-/// The files of a server's log, with their lengths.
+/// Lists a server's binlog files with their sizes in bytes.
 async fn files(server: &mut Server) -> Result<Vec<(String, u64)>, OperationError> {
     let rows = server.texts("SHOW BINARY LOGS").await?;
     let file = |row: Vec<String>| {
@@ -290,7 +290,7 @@ async fn files(server: &mut Server) -> Result<Vec<(String, u64)>, OperationError
     Ok(rows.into_iter().filter_map(file).collect())
 }
 
-/// What is before a file of a server's log.
+/// The transactions executed before the start of a server's binlog file.
 async fn before(
     server: &mut Server,
     dialect: Dialect,
@@ -300,16 +300,17 @@ async fn before(
         let position = position(server, file, MAGIC.len() as u64).await?;
         return Ok(Reach::Mariadb(position.unwrap_or_default()));
     }
-    // Its second event says so: log, place, kind, server, end, text.
+    // The second event has the set. Columns: file, position, type, server, end, info.
     let file = quote_string(file);
     let events = server.texts(&format!("SHOW BINLOG EVENTS IN {file} LIMIT 2")).await?;
     let says = |row: &Vec<String>| row.get(2).is_some_and(|kind| kind == "Previous_gtids");
     let text = events.into_iter().find(says).and_then(|row| row.into_iter().nth(5));
     let text = text.unwrap_or_default();
-    text.parse().map_err(|_| OperationError::failed("position", format!("{text} is no set")))
+    text.parse()
+        .map_err(|_| OperationError::failed("position", format!("invalid GTID set: {text}")))
 }
 
-/// What is before a place in a server's log; None when there is no such place.
+/// The GTID position at the given binlog coordinates; `None` if they do not exist.
 pub async fn position(
     server: &mut Server,
     file: &str,
@@ -322,18 +323,18 @@ pub async fn position(
     };
     let text = String::from_utf8_lossy(&text).into_owned();
     let position = text.parse().map_err(|_| {
-        OperationError::failed("position", format!("{text} is no position of a log"))
+        OperationError::failed("position", format!("invalid GTID position: {text}"))
     })?;
     Ok(Some(position))
 }
 
-/// A file that grows.
+/// Appends binlog events to the files of a run.
 struct Copy<'a> {
     follower: &'a Follower,
     run: Run,
-    /// Transactions that are there whole.
+    /// The transactions that have been written completely.
     reached: Reach,
-    /// One whose end is not known yet: at the start that may be the last of the file.
+    /// The transaction that may be incomplete. `Some(None)`: the file's last one, at startup.
     open: Option<Option<Gtid>>,
     file: Option<BufWriter<File>>,
     synced: Instant,
@@ -351,7 +352,7 @@ impl<'a> Copy<'a> {
         self.sync()?;
         let Follower { place, shard, .. } = self.follower;
         if at.file.contains('/') {
-            return Err(disk(&std::io::Error::other("a log's name has a slash")));
+            return Err(disk(&std::io::Error::other("binlog file name contains a slash")));
         }
         let path = place.run_folder(*shard, self.run.number).join(&at.file);
         let opened = if at.offset == MAGIC.len() as u64 {
@@ -363,7 +364,7 @@ impl<'a> Copy<'a> {
         let file = opened.map_err(|error| disk(&error))?;
         let length = file.metadata().map_err(|error| disk(&error))?.len();
         if length != at.offset {
-            let message = format!("{} has {length} bytes, not {}", path.display(), at.offset);
+            let message = format!("{} has {length} bytes, expected {}", path.display(), at.offset);
             return Err(OperationError::failed("files", message));
         }
         self.file = Some(BufWriter::with_capacity(1 << 18, file));
@@ -372,10 +373,13 @@ impl<'a> Copy<'a> {
 
     fn write(&mut self, event: &bytes::Bytes) -> Result<(), OperationError> {
         let Some(file) = &mut self.file else {
-            return Err(OperationError::failed("log", "the server does not name the file"));
+            return Err(OperationError::failed(
+                "log",
+                "the server sent an event before the binlog file name",
+            ));
         };
         file.write_all(event).map_err(|error| disk(&error))?;
-        // A number comes before its rows.
+        // A GTID event starts a transaction, so the previous one is complete.
         if let Some(gtid) = Gtid::of_event(event) {
             self.end_transaction();
             self.open = Some(Some(gtid));
@@ -389,7 +393,7 @@ impl<'a> Copy<'a> {
         }
     }
 
-    /// Everything is on the disk before anybody hears of it.
+    /// Syncs the file to disk, and only then publishes the new position.
     fn sync(&mut self) -> Result<(), OperationError> {
         self.synced = Instant::now();
         if let Some(file) = &mut self.file {

@@ -1,4 +1,4 @@
-//! Keeps an archive: follows the logs of all shards, notes points, dumps shards now and then, and removes what is old.
+//! The archiver: streams binlogs, records recovery points, takes dumps and applies retention.
 
 use super::{
     copies::Copies,
@@ -24,60 +24,59 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two points.
+/// Interval between recovery points.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// A dump that has failed is tried again after so long.
+/// Delay before a failed dump is retried.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// Between two looks for what is old.
 const CLEAN_PAUSE: Duration = Duration::from_secs(3_600);
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
-/// How an archive is kept.
+/// Archive settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Habits {
-    /// Hours from one dump of a shard to the next.
+    /// Interval between dumps of a shard, in hours.
     pub dump_every_h: u32,
-    /// Days that can be brought back.
+    /// Retention period for point-in-time recovery, in days.
     pub keep_days: u32,
-    /// Whether the files of servers of this machine are copied, and not statements made of their rows.
+    /// Whether servers on this host get physical dumps instead of logical ones.
     pub files: bool,
 }
 
-/// How an archive does.
+/// Health of the archiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// What is in the way of moments.
+    /// Why recovery points are not being recorded, if they are not.
     pub trouble: Option<String>,
-    /// Why the last dump failed.
+    /// The error of the last dump, if it failed.
     pub dumps: Option<String>,
-    /// Why the last round of copies did.
+    /// The error of the last upload to the mirror, if it failed.
     pub copies: Option<String>,
-    /// When the last one began that did not, in milliseconds since 1970.
+    /// Start of the last successful upload round, in Unix milliseconds.
     pub copied_ms: Option<u64>,
 }
 
-/// Who keeps an archive.
+/// The archiver.
 pub struct Keeper {
-    /// Where it is.
+    /// The archive directory.
     pub place: Place,
-    /// The catalog.
+    /// Client of the metadata service.
     pub meta: Arc<MetaClient>,
-    /// Who logs in to the shards.
+    /// The account used to log in to the shards.
     pub account: Account,
-    /// How it is kept.
+    /// Archive settings.
     pub habits: Habits,
-    /// How it does.
+    /// Health, shared with observers.
     pub health: Arc<Mutex<Health>>,
-    /// Where it is copied to.
+    /// The mirror in object storage, if any.
     pub copies: Option<Copies>,
 }
 
 impl Keeper {
-    /// Keeps it until it is told to stop.
+    /// Runs the archiver until shutdown.
     ///
     /// # Errors
-    /// Somebody else does, or the folder cannot be used.
+    /// Another process holds the archive, or the directory is unusable.
     pub async fn run(self, stop: Shutdown) -> Result<(), OperationError> {
         let cluster = self.meta.catalog().cluster.clone();
         let lock = self.place.take(&cluster)?;
@@ -113,7 +112,7 @@ impl Keeper {
                 cleaned = Some(Instant::now());
                 let oldest = now_ms().saturating_sub(u64::from(self.habits.keep_days) * DAY_MS);
                 if let Err(error) = self.place.forget_before(oldest) {
-                    tracing::warn!(%error, "what is old in the archive is not removed");
+                    tracing::warn!(%error, "cannot remove expired archive files");
                 }
             }
         }
@@ -121,7 +120,7 @@ impl Keeper {
         copies.iter().for_each(tokio::task::JoinHandle::abort);
     }
 
-    /// Whether each shard has a dump: before that no moment can be brought back.
+    /// Whether every shard has a dump. Until then, no point in time can be restored.
     fn is_dumped(&self, known: &mut BTreeSet<ShardId>) -> bool {
         let shards: Vec<ShardId> = self.meta.catalog().shards.keys().copied().collect();
         shards.into_iter().all(|shard| {
@@ -130,7 +129,7 @@ impl Keeper {
         })
     }
 
-    /// Follows each shard that there is.
+    /// Starts a follower for each new shard and forgets those of removed shards.
     fn follow_all(&self, followers: &mut BTreeMap<ShardId, Arc<Follower>>, stop: &Shutdown) {
         let catalog = self.meta.catalog();
         followers.retain(|shard, _| catalog.shards.contains_key(shard));
@@ -166,7 +165,7 @@ impl Keeper {
     }
 }
 
-/// Takes the dumps, one after the other.
+/// Takes dumps, one shard at a time.
 struct Dumps {
     place: Place,
     meta: Arc<MetaClient>,
@@ -184,7 +183,7 @@ impl Dumps {
                 let kept = self.keep_up(shard).await;
                 self.health.lock().dumps = kept.as_ref().err().map(|error| error.message.clone());
                 if let Err(error) = kept {
-                    tracing::warn!(%shard, %error, "a shard is not dumped into the archive");
+                    tracing::warn!(%shard, %error, "cannot dump shard into the archive");
                     if stop.or(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
                         return;
                     }
@@ -193,7 +192,7 @@ impl Dumps {
         }
     }
 
-    /// Dumps a shard when that is due, and at once where no dump leads to its log.
+    /// Dumps a shard when a dump is due, or at once if no dump connects to the current run.
     async fn keep_up(&self, shard: ShardId) -> Result<(), OperationError> {
         let (runs, bases) = (self.place.runs(shard)?, self.place.bases(shard)?);
         let Some(run) = runs.last() else { return Ok(()) };
@@ -209,7 +208,7 @@ impl Dumps {
         let catalog = self.meta.catalog();
         let Some(about) = catalog.shards.get(&shard).cloned() else { return Ok(()) };
         drop(catalog);
-        // A replica has time for it, and the same numbers.
+        // Prefer a replica: it has spare capacity and the same GTIDs.
         let servers = || about.replicas.iter().chain([&about.primary]);
         let is_here = |address: &&ServerAddress| {
             address.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
@@ -227,7 +226,7 @@ impl Dumps {
             let source = Source { kit: &kit, address: &address, account: &account, databases };
             dump(&place, shard, began_ms, form, &source)
         });
-        let broken = |error| OperationError::failed("broken", format!("a dump ended: {error}"));
+        let broken = |error| OperationError::failed("broken", format!("dump task failed: {error}"));
         let (base, stood) = dumped.await.map_err(broken)??;
         let has = match stood {
             Stood::At(Position { file, offset }) => {
@@ -236,10 +235,10 @@ impl Dumps {
             Stood::Had(has) => has,
         };
         if !has.has(&run.start) {
-            let message = "a replica is behind the archive's log";
+            let message = "the dumped replica is behind the start of the archived binlog";
             return Err(OperationError::precondition("behind", message));
         }
-        tracing::info!(%shard, ?form, bytes = base.bytes, %has, "a shard is dumped into the archive");
+        tracing::info!(%shard, ?form, bytes = base.bytes, %has, "dumped shard into the archive");
         self.place.add_base(shard, &Base { run: run.number, has, ..base })
     }
 }

@@ -1,4 +1,4 @@
-//! Copied files of a binlog: their events, one after the other, and where the last whole one ends.
+//! Reads archived binlog files event by event, and finds the end of the last complete event.
 
 use bytes::Bytes;
 use shardline_admin::error::OperationError;
@@ -17,24 +17,24 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What every file begins with.
+/// The magic number at the start of every binlog file.
 pub(super) const MAGIC: &[u8; 4] = b"\xfebin";
-/// An event is no longer: the servers' own limit on packets.
+/// Maximum event size in bytes, equal to the servers' packet limit.
 const EVENT_MAX: usize = 1 << 30;
 
-/// A file says within so many events what is before it.
+/// Number of leading events that are searched for a file's starting GTID state.
 const HEAD_EVENTS_MAX: usize = 8;
 
-/// A file that is being read.
+/// A binlog file open for reading.
 pub(super) struct LogFile {
     path: PathBuf,
     file: BufReader<File>,
-    /// Where the last event ended.
+    /// Offset of the end of the last event read.
     pub(super) end: u64,
 }
 
 impl LogFile {
-    /// Opens a file; None for one that breaks off before it has begun.
+    /// Opens a file; `None` if it is shorter than the magic number.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, OperationError> {
         let failed = |error: io::Error| broken(path, &error.to_string());
         let mut file = BufReader::with_capacity(1 << 20, File::open(path).map_err(failed)?);
@@ -43,13 +43,13 @@ impl LogFile {
             Ok(()) if magic == *MAGIC => {
                 Ok(Some(Self { path: path.to_owned(), file, end: MAGIC.len() as u64 }))
             }
-            Ok(()) => Err(broken(path, "it is no log")),
+            Ok(()) => Err(broken(path, "not a binlog file")),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
             Err(error) => Err(failed(error)),
         }
     }
 
-    /// The next event; None where the file ends, or breaks off.
+    /// Reads the next event; `None` at the end of the file or at a truncated event.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, OperationError> {
         let mut event = vec![0; HEADER_LENGTH];
         if !self.fill(&mut event)? {
@@ -57,7 +57,7 @@ impl LogFile {
         }
         let length = u32::from_le_bytes([event[9], event[10], event[11], event[12]]) as usize;
         if !(HEADER_LENGTH..=EVENT_MAX).contains(&length) {
-            return Err(broken(&self.path, "an event has no length"));
+            return Err(broken(&self.path, "invalid event length"));
         }
         event.resize(length, 0);
         if !self.fill(&mut event[HEADER_LENGTH..])? {
@@ -80,20 +80,20 @@ pub(super) fn broken(path: &Path, why: &str) -> OperationError {
     OperationError::failed("log", format!("cannot read {}: {why}", path.display()))
 }
 
-/// The transactions before a file and in it.
+/// The GTID state at the start and at the end of a binlog file.
 #[derive(Debug, Default)]
 pub(super) struct Extent {
-    /// Whether the file says what is before it: its first events are there.
+    /// Whether the header event with the starting GTID state is present.
     pub(super) begun: bool,
     pub(super) start: Reach,
     pub(super) reached: Reach,
-    /// Where the last whole event ends.
+    /// Offset of the end of the last complete event.
     pub(super) end: u64,
-    /// Whether the one that was looked for is its last of that domain before it, or in it.
+    /// Whether the requested GTID is in the file or in its starting GTID list.
     pub(super) found: bool,
 }
 
-/// Reads through a file, and looks for a transaction.
+/// Scans a file for its GTID range, and for `wanted` if given.
 pub(super) fn extent(path: &Path, wanted: Option<MariadbGtid>) -> Result<Extent, OperationError> {
     let mut extent = Extent::default();
     let Some(mut file) = LogFile::open(path)? else { return Ok(extent) };
@@ -132,7 +132,7 @@ pub(super) fn extent(path: &Path, wanted: Option<MariadbGtid>) -> Result<Extent,
     Ok(extent)
 }
 
-/// The files from the one on that has what comes behind a position. One that is just being begun has nothing yet.
+/// Selects the files that hold the transactions after `at`. Skips files without a header yet.
 pub(super) fn behind(files: Vec<PathBuf>, at: &Reach) -> Result<Vec<PathBuf>, OperationError> {
     let mut needed = Vec::new();
     for path in files.into_iter().rev() {
@@ -146,7 +146,7 @@ pub(super) fn behind(files: Vec<PathBuf>, at: &Reach) -> Result<Vec<PathBuf>, Op
     Ok(needed)
 }
 
-/// What is before a file: one of its first events says so. None when they are not there yet.
+/// Reads a file's starting GTID state; `None` if its header events are not written yet.
 fn start(path: &Path) -> Result<Option<Reach>, OperationError> {
     let Some(mut file) = LogFile::open(path)? else { return Ok(None) };
     let mut decoder = Decoder::new(Checksum::Crc32);
@@ -164,5 +164,5 @@ fn start(path: &Path) -> Result<Option<Reach>, OperationError> {
             _ => {}
         }
     }
-    Err(broken(path, "it does not say what is before it"))
+    Err(broken(path, "no Gtid_list or Previous_gtids event at the start of the file"))
 }

@@ -1,4 +1,4 @@
-//! The folder of an archive: which files there are, and how they are written and found.
+//! The archive directory: its file layout, and how files are written and found.
 
 use super::record::{About, Base, FORMAT, Form, Point, Run};
 use crate::logical::store::{check_absolute, failed};
@@ -16,22 +16,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Points are in a file for each day.
+/// Recovery points are stored in one file per day.
 const DAY_MS: u64 = 86_400_000;
-/// Between two looks, and a little more: what happened there is on neither side.
+/// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
 const LOOK_MS: u64 = 2_500;
-/// The last line is looked for in so many bytes: a point of a thousand shards has fewer.
+/// Bytes searched for the last line. A recovery point of 1,000 shards is smaller.
 const TAIL_BYTES: u64 = 1 << 20;
-/// The largest record that is read.
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 
-/// An archive's folder.
+/// An archive directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     root: PathBuf,
 }
 
-/// Names that begin and end so, as the numbers between, in order.
+/// The sorted numbers `N` of the directory entries named `{begin}N{end}`.
 fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
     let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|one| one.file_name());
     let number = |name: std::ffi::OsString| {
@@ -45,7 +44,7 @@ fn numbered(folder: &Path, begin: &str, end: &str) -> Vec<u64> {
 fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
     let size = fs::metadata(path).map_err(|error| failed("read", path, &error))?.len();
     if size > RECORD_BYTES_MAX {
-        let message = format!("{} is too large for a record", path.display());
+        let message = format!("archive record {} is too large", path.display());
         return Err(OperationError::precondition("damaged", message));
     }
     fs::read(path).map_err(|error| failed("read", path, &error))
@@ -53,12 +52,12 @@ fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
 
 fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
     serde_json::from_slice(text).map_err(|error| {
-        OperationError::precondition("damaged", format!("{} is damaged: {error}", path.display()))
+        OperationError::precondition("damaged", format!("{} is corrupt: {error}", path.display()))
     })
 }
 
 impl Place {
-    /// The archive at a path.
+    /// Refers to the archive at `root` without accessing it.
     ///
     /// # Errors
     /// The path is not absolute.
@@ -67,22 +66,22 @@ impl Place {
         Ok(Self { root: root.to_owned() })
     }
 
-    /// Its path.
+    /// The path of the archive directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Begins to write here, or goes on. Nobody else does as long as the file is open.
+    /// Creates or reopens the archive for writing. The returned file holds the exclusive lock.
     ///
     /// # Errors
-    /// Another process writes here, another cluster's archive is there, or the disk's.
+    /// Another process holds the lock, the archive is another cluster's, or an I/O error occurs.
     pub fn take(&self, cluster: &str) -> Result<File, OperationError> {
         self.folder(&self.root)?;
         let path = self.root.join("lock");
         let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
         let lock = open.map_err(|error| failed("open", &path, &error))?;
         lock.try_lock().map_err(|_| {
-            let message = format!("another process writes in {}", self.root.display());
+            let message = format!("another process is writing to {}", self.root.display());
             OperationError::precondition("busy", message)
         })?;
         let own = About { format: FORMAT, cluster: cluster.to_owned() };
@@ -91,17 +90,18 @@ impl Place {
             Some(found) if found == own => {}
             Some(found) => {
                 let (root, name) = (self.root.display(), &found.cluster);
-                let message = format!("{root} has the archive of {name}: name another folder");
+                let message =
+                    format!("{root} holds the archive of cluster {name}; choose another directory");
                 return Err(OperationError::precondition("occupied", message));
             }
         }
         Ok(lock)
     }
 
-    /// What it is; None when there is none.
+    /// Reads the archive header; `None` if the directory holds no archive.
     ///
     /// # Errors
-    /// The disk's, or it has another form.
+    /// An I/O error occurs, or the format is unsupported.
     pub fn about(&self) -> Result<Option<About>, OperationError> {
         let path = self.root.join("archive.json");
         if !path.is_file() {
@@ -117,14 +117,14 @@ impl Place {
         made.map_err(|error| failed("create", path, &error))
     }
 
-    /// Makes a file for its owner alone.
+    /// Creates or truncates a file with owner-only permissions.
     pub(super) fn create(&self, path: &Path) -> Result<File, OperationError> {
         let open =
             OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
         open.map_err(|error| failed("create", path, &error))
     }
 
-    /// Writes a record whole or not at all.
+    /// Writes a record atomically.
     fn write(&self, path: &Path, record: &impl Serialize) -> Result<(), OperationError> {
         let text = serde_json::to_vec(record)
             .map_err(|error| OperationError::failed("record", error.to_string()))?;
@@ -144,41 +144,41 @@ impl Place {
         self.root.join(format!("shard-{}", shard.0))
     }
 
-    /// The folder with the files of a run.
+    /// The directory that holds a run's binlog files.
     pub(super) fn run_folder(&self, shard: ShardId, run: u32) -> PathBuf {
         self.shard(shard).join(format!("log-{run}"))
     }
 
-    /// The runs of a shard, in order.
+    /// Lists a shard's runs, oldest first.
     pub fn runs(&self, shard: ShardId) -> Result<Vec<Run>, OperationError> {
         let numbers = numbered(&self.shard(shard), "log-", ".json");
         let path = |number: u64| self.shard(shard).join(format!("log-{number}.json"));
         numbers.into_iter().map(|number| self.read(&path(number))).collect()
     }
 
-    /// Begins a run.
+    /// Creates the directory and the record of a new run.
     pub(super) fn add_run(&self, shard: ShardId, run: &Run) -> Result<(), OperationError> {
         self.folder(&self.run_folder(shard, run.number))?;
         self.write(&self.shard(shard).join(format!("log-{}.json", run.number)), run)
     }
 
-    /// The files of a run's log, in order.
+    /// Lists a run's binlog files, oldest first.
     pub(super) fn logs(&self, shard: ShardId, run: u32) -> Vec<PathBuf> {
         let folder = fs::read_dir(self.run_folder(shard, run)).into_iter().flatten().flatten();
         let mut files: Vec<PathBuf> = folder.map(|one| one.path()).collect();
-        // By number, which grows longer one day.
+        // Sort by length first, because the numeric suffix can gain a digit.
         files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
         files
     }
 
-    /// The dumps of a shard, in order.
+    /// Lists a shard's dumps, oldest first.
     pub fn bases(&self, shard: ShardId) -> Result<Vec<Base>, OperationError> {
         let numbers = numbered(&self.shard(shard), "dump-", ".json");
         let path = |number: u64| self.shard(shard).join(format!("dump-{number}.json"));
         numbers.into_iter().map(|number| self.read(&path(number))).collect()
     }
 
-    /// The file of a dump.
+    /// The path of a dump file.
     pub(super) fn dump(&self, shard: ShardId, began_ms: u64, form: Form) -> PathBuf {
         let kind = match form {
             Form::Statements => "sql",
@@ -187,20 +187,20 @@ impl Place {
         self.shard(shard).join(format!("dump-{began_ms}.{kind}.zst"))
     }
 
-    /// Keeps a dump whose file is there.
+    /// Records a dump whose file is complete.
     pub(super) fn add_base(&self, shard: ShardId, base: &Base) -> Result<(), OperationError> {
         self.write(&self.shard(shard).join(format!("dump-{}.json", base.began_ms)), base)
     }
 
-    /// Keeps a catalog.
+    /// Stores a catalog snapshot.
     pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<(), OperationError> {
         self.write(&self.root.join(format!("catalog-{}.json", catalog.epoch.0)), catalog)
     }
 
-    /// A kept catalog.
+    /// Reads the catalog snapshot of `epoch`.
     ///
     /// # Errors
-    /// The disk's, or it is damaged.
+    /// An I/O error occurs, or the file is corrupt.
     pub fn catalog(&self, epoch: u64) -> Result<Catalog, OperationError> {
         /// A catalog's format version is its cluster version.
         #[derive(Deserialize)]
@@ -219,7 +219,7 @@ impl Place {
         self.root.join(format!("points-{day}.jsonl"))
     }
 
-    /// Adds points, the oldest first.
+    /// Appends recovery points, which must be ordered oldest first.
     pub(super) fn add_points(&self, points: &[Point]) -> Result<(), OperationError> {
         for point in points {
             let path = self.points_file(point.at_ms / DAY_MS);
@@ -233,7 +233,7 @@ impl Place {
         Ok(())
     }
 
-    /// The points of a day, oldest first. A line that was broken off is none.
+    /// Reads a day's recovery points, oldest first. Truncated lines are skipped.
     fn points(&self, day: u64) -> Result<Vec<Point>, OperationError> {
         let path = self.points_file(day);
         let file = match File::open(&path) {
@@ -249,7 +249,7 @@ impl Place {
         Ok(points)
     }
 
-    /// The first and the last point of a day.
+    /// Reads the first and the last recovery point of a day.
     fn edges(&self, day: u64) -> Result<Option<(Point, Point)>, OperationError> {
         let path = self.points_file(day);
         let read = || {
@@ -271,10 +271,10 @@ impl Place {
         Ok(serde_json::from_str(&first).ok().zip(last))
     }
 
-    /// The first and the last point.
+    /// Reads the oldest and the newest recovery point.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub fn ends(&self) -> Result<Option<(Point, Point)>, OperationError> {
         let days = numbered(&self.root, "points-", ".jsonl");
         let (Some(first), Some(last)) = (days.first(), days.last()) else { return Ok(None) };
@@ -282,22 +282,22 @@ impl Place {
         Ok(first.zip(last).map(|((first, _), (_, last))| (first, last)))
     }
 
-    /// The last point.
+    /// Reads the newest recovery point.
     ///
     /// # Errors
-    /// There is none, or the disk's.
+    /// There is none, or an I/O error occurs.
     pub fn last(&self) -> Result<Point, OperationError> {
         let ends = self.ends()?;
         ends.map(|(_, last)| last).ok_or_else(|| {
-            let message = format!("{} has no moment yet", self.root.display());
+            let message = format!("{} has no recovery points yet", self.root.display());
             OperationError::precondition("no_moment", message)
         })
     }
 
-    /// The last point that is not after a moment.
+    /// Finds the last recovery point at or before `at_ms`.
     ///
     /// # Errors
-    /// There is none, or nobody looked then; or the disk's.
+    /// There is none, `at_ms` falls in a gap between samples, or an I/O error occurs.
     pub fn point(&self, at_ms: u64) -> Result<Point, OperationError> {
         let day = at_ms / DAY_MS;
         let mut around = Vec::new();
@@ -307,31 +307,33 @@ impl Place {
         let next = around.partition_point(|point| point.at_ms <= at_ms);
         let (seen_ms, next_ms) = around.get(next).map(|next| (next.seen_ms, next.at_ms)).unzip();
         let mut found = next.checked_sub(1).map(|place| around.swap_remove(place));
-        // The first look of a process has seen nothing before itself.
+        // The first sample of a process says nothing about earlier times.
         let seen = |point: &Point| at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS;
         if let Some(point) = found.take_if(|point| seen(point)) {
             return Ok(point);
         }
         let wanted = shardline_admin::time::moment(at_ms / 1_000);
-        let message = format!("{} does not have {wanted}", self.root.display());
+        let message = format!("{} has no recovery point for {wanted}", self.root.display());
         let error = OperationError::precondition("no_moment", message);
         let text = |ms: u64| shardline_admin::time::moment(ms.div_ceil(1_000));
         Err(match (found, next_ms, self.ends()?) {
             (Some(before), Some(next_ms), _) => {
                 let (before, next) = (text(before.at_ms), text(next_ms));
-                error.hint(format!("nobody looked then; it has {before} and {next}"))
+                error.hint(format!("the archive has a gap between {before} and {next}"))
             }
-            (_, _, Some((first, last))) => {
-                error.hint(format!("it has {} to {}", text(first.at_ms), text(last.at_ms)))
-            }
-            (_, _, None) => error.hint("it has no moment yet"),
+            (_, _, Some((first, last))) => error.hint(format!(
+                "the archive covers {} to {}",
+                text(first.at_ms),
+                text(last.at_ms)
+            )),
+            (_, _, None) => error.hint("the archive has no recovery points yet"),
         })
     }
 
-    /// Removes what only moments before this one need. Something is always left to begin with.
+    /// Removes files needed only for times before `at_ms`. Keeps at least one dump per shard.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub(super) fn forget_before(&self, at_ms: u64) -> Result<(), OperationError> {
         let remove = |path: &Path| match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -352,7 +354,7 @@ impl Place {
             }
             for run in self.runs(shard)?.iter().take_while(|run| run.number <= kept.run) {
                 let files = self.logs(shard, run.number);
-                // What was written last before the dump was begun is in the dump. The newest file stays.
+                // The dump covers files last written before it began. Keep the newest file.
                 let newest = files.last().filter(|_| run.number == kept.run).cloned();
                 for file in files.iter().filter(|file| Some(*file) != newest.as_ref()) {
                     let written = fs::metadata(file).and_then(|about| about.modified());
@@ -381,7 +383,7 @@ impl Place {
         Ok(())
     }
 
-    /// The length of all its files.
+    /// Total size of the archive, in bytes.
     pub fn bytes(&self) -> u64 {
         fn length(folder: &Path) -> u64 {
             let entries = fs::read_dir(folder).into_iter().flatten().flatten();
@@ -408,7 +410,10 @@ mod tests {
     fn a_moment_is_the_last_point_before_it() {
         let folder = tempfile::tempdir().expect("folder");
         let place = Place::at(folder.path()).expect("a place");
-        assert_eq!(place.point(1).expect_err("none").hint.as_deref(), Some("it has no moment yet"));
+        assert_eq!(
+            place.point(1).expect_err("none").hint.as_deref(),
+            Some("the archive has no recovery points yet")
+        );
         let day = DAY_MS;
         let points = [(day - 500, 0), (day + 500, day - 500), (day + 9_000, day + 4_000)];
         place.add_points(&points.map(point)).expect("kept");

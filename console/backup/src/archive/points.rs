@@ -1,4 +1,4 @@
-//! Asks all shards at once how far they are, and notes it when the logs up to there are in the archive.
+//! Samples all shards' GTID positions, and records each sample once its binlogs are archived.
 
 use super::{
     follow::Follower,
@@ -19,33 +19,33 @@ use std::{
     time::Duration,
 };
 
-/// How long the shards may take to say how far they are. What is written meanwhile belongs to neither side.
+/// Timeout of one sample. Writes during a sample may fall on either side of the point.
 const ASK_MAX: Duration = Duration::from_millis(500);
-/// Points that wait for their logs. Older ones are given up.
+/// Maximum number of points waiting for their binlogs. The oldest are dropped.
 const WAITING_MAX: usize = 600;
-/// Where nothing happens, a point is noted so seldom.
+/// Interval between recovery points on an idle cluster.
 const STILL_MS: u64 = 5_000;
 
-/// The points on their way into the archive.
+/// Samples recovery points and queues them until their binlogs are archived.
 #[derive(Default)]
 pub(super) struct Points {
     servers: BTreeMap<ShardId, (ServerAddress, Server, Dialect)>,
     waiting: VecDeque<Point>,
     last: Option<Point>,
-    /// Up to here everything is as the last point says.
+    /// Unix milliseconds up to which the cluster still matched the last point.
     seen_ms: u64,
     kept: Option<KeptCatalog>,
 }
 
-/// The last catalog that is in the archive.
+/// The last catalog snapshot stored in the archive.
 struct KeptCatalog {
     epoch: Epoch,
-    /// The last one that says the same.
+    /// The latest epoch whose catalog is equivalent to the snapshot.
     same_until: Epoch,
     essence: Catalog,
 }
 
-/// What a later cluster needs of a catalog to be what this one was.
+/// Strips a catalog down to the parts that a restored cluster needs.
 fn essence(catalog: &Catalog) -> Catalog {
     Catalog {
         epoch: Epoch::default(),
@@ -60,7 +60,7 @@ fn essence(catalog: &Catalog) -> Catalog {
     }
 }
 
-/// A server's number and position.
+/// Queries the `server_id` and GTID position of a shard's primary.
 async fn ask(
     shard: Arc<Shard>,
     known: Option<(ServerAddress, Server, Dialect)>,
@@ -78,13 +78,16 @@ async fn ask(
     let answer = rows.first().and_then(|row| Some((row.first()?, row.get(1)?)));
     let understood = answer.and_then(|(id, gtid)| Some((id.parse().ok()?, gtid.parse().ok()?)));
     let (id, gtid) = understood.ok_or_else(|| {
-        OperationError::failed("position", format!("shard {} does not say where it is", shard.name))
+        OperationError::failed(
+            "position",
+            format!("shard {} did not return a valid GTID position", shard.name),
+        )
     })?;
     Ok((shard.id, (shard.primary.clone(), server, dialect), id, gtid))
 }
 
 impl Points {
-    /// Looks once.
+    /// Takes one sample, and records the queued points that are ready.
     pub(super) async fn look(
         &mut self,
         place: &Place,
@@ -93,13 +96,13 @@ impl Points {
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(), OperationError> {
         let seen = self.seen(meta, account, followers).await;
-        // What was seen before may be ready all the same.
+        // Earlier points may be ready even if this sample failed.
         self.settle(place, followers)?;
         let (point, catalog) = seen?;
         point.map_or(Ok(()), |point| self.add(place, point, &catalog))
     }
 
-    /// How far all shards are, and the catalog that held all the while; None while a log is not followed.
+    /// Samples all shards. Yields no point if a binlog is not followed or the catalog changed.
     async fn seen(
         &mut self,
         meta: &MetaClient,
@@ -113,7 +116,8 @@ impl Points {
             ask(shard.clone(), known, account)
         });
         let asked = tokio::time::timeout(ASK_MAX, futures_util::future::join_all(asked)).await;
-        let late = |_| OperationError::timed_out("shards", "the shards do not say where they are");
+        let late =
+            |_| OperationError::timed_out("shards", "timed out reading the shards' GTID positions");
         let (mut point, mut failed) = (Point { at_ms, ..Point::default() }, None);
         for one in asked.map_err(late)? {
             match one {
@@ -130,7 +134,7 @@ impl Points {
         if let Some(error) = failed {
             return Err(error);
         }
-        // Rows that moved, or tables that changed, in between: the next look will do.
+        // Discard the sample if a data move or schema change happened during it.
         let after = meta.catalog();
         let same = after.epoch == catalog.epoch || essence(&after) == essence(&catalog);
         let whole = point.shards.len() == catalog.shards.len() && same;
@@ -175,7 +179,7 @@ impl Points {
         Ok(())
     }
 
-    /// Notes the points whose logs are there.
+    /// Records the queued points whose binlogs are archived.
     fn settle(
         &mut self,
         place: &Place,
@@ -189,7 +193,7 @@ impl Points {
             all.try_fold(true, |all, one| Some(all & one?))
         };
         while let Some(ready) = self.waiting.front().and_then(is_there) {
-            // One whose server died with what nobody else has is none.
+            // Drop a point whose transactions were lost with a failed primary.
             let Some(mut point) = self.waiting.pop_front().filter(|_| ready) else { continue };
             point.seen_ms = self.seen_ms.min(point.at_ms);
             place.add_points(std::slice::from_ref(&point))?;
@@ -200,7 +204,7 @@ impl Points {
     }
 }
 
-/// Milliseconds since 1970.
+/// The current time, in Unix milliseconds.
 pub(super) fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))

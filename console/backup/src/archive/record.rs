@@ -1,4 +1,4 @@
-//! What an archive says of itself.
+//! The metadata records stored in an archive.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,86 +6,86 @@ use shardline_binlog::gtid::executed::Reach;
 use shardline_model::id::ShardId;
 use std::collections::BTreeMap;
 
-/// The version of the form.
+/// The current archive format version.
 pub const FORMAT: u32 = 1;
 
-/// The whole archive.
+/// The archive header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// The version of the form.
+    /// Archive format version.
     pub format: u32,
-    /// The cluster.
+    /// Cluster name.
     pub cluster: String,
 }
 
-/// The log of one server, copied without a gap.
+/// A run: a gap-free copy of one server's binlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// Counts the runs of a shard, from 1.
+    /// Sequence number within the shard, starting at 1.
     pub number: u32,
-    /// The server's number.
+    /// The `server_id` of the source server.
     pub server_id: u32,
-    /// What was before its first file.
+    /// The transactions executed before the run's first file.
     #[serde(with = "as_text")]
     pub start: Reach,
-    /// Whether the run before it has all of that.
+    /// Whether the previous run contains all of `start`, so there is no gap between them.
     pub joins: bool,
 }
 
-/// What a shard was copied as.
+/// The type of a shard dump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Form {
-    /// Statements, which any server takes.
+    /// Logical dump: SQL statements, which any server can load.
     #[default]
     Statements,
-    /// The files of its server: they only have to be put in their place.
+    /// Physical dump: the server's data files, which only need to be unpacked.
     Files,
 }
 
-/// A dump of one shard.
+/// A base dump of one shard, from which binlog replay starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
-    /// When it was begun, in milliseconds since 1970: its name.
+    /// Start time, in Unix milliseconds. Also identifies the dump.
     pub began_ms: u64,
-    /// The run that goes on behind it.
+    /// Number of the run that continues from the dump.
     pub run: u32,
-    /// What it is.
+    /// Logical or physical.
     #[serde(default)]
     pub form: Form,
-    /// What it has.
+    /// The transactions that the dump contains.
     #[serde(with = "as_text")]
     pub has: Reach,
-    /// The length of its file.
+    /// File size, in bytes.
     pub bytes: u64,
-    /// SHA-256 of the file, in hexadecimal digits.
+    /// SHA-256 of the file, in hexadecimal.
     pub sha256: String,
 }
 
-/// How far a shard was.
+/// One shard's position at a recovery point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
-    /// The run whose log has it.
+    /// Number of the run that contains the position.
     pub run: u32,
-    /// The last transactions.
+    /// The executed transactions.
     #[serde(with = "as_text")]
     pub gtid: Reach,
 }
 
-/// A moment that can be brought back.
+/// A recovery point: a time to which the cluster can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
-    /// When, in milliseconds since 1970.
+    /// Time of the sample, in Unix milliseconds.
     pub at_ms: u64,
-    /// Up to when everything was as the point before this one says.
+    /// Unix milliseconds up to which the cluster still matched the previous point.
     pub seen_ms: u64,
-    /// The kept catalog that held then.
+    /// Epoch of the catalog snapshot that applies.
     pub catalog: u64,
-    /// How far each shard was.
+    /// Each shard's position.
     pub shards: BTreeMap<ShardId, Reached>,
 }
 
-/// Positions as the servers write them.
+/// Serializes GTID positions in the servers' text format.
 mod as_text {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
     use shardline_binlog::gtid::executed::Reach;

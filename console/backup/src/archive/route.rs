@@ -1,29 +1,29 @@
-//! Which dump and which stretches of logs bring a shard to where it was. Pure.
+//! Selects the dump and the binlog ranges that restore a shard to a position. No I/O.
 
 use super::record::{Base, Reached, Run};
 use shardline_binlog::gtid::executed::Reach;
 
-/// Transactions of one run's log: those behind `from`, up to and with `to`.
+/// A range of one run's binlog: the transactions after `from`, up to and including `to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stretch {
-    /// The run.
+    /// Run number.
     pub run: u32,
-    /// What is there already.
+    /// The position before the range is applied.
     pub from: Reach,
-    /// What is there afterwards.
+    /// The position after the range is applied.
     pub to: Reach,
 }
 
-/// The way from nothing to a moment.
+/// The restore plan of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// What is loaded first.
+    /// The dump to load first.
     pub base: Base,
-    /// What is applied then, in order.
+    /// The binlog ranges to replay afterwards, in order.
     pub stretches: Vec<Stretch>,
 }
 
-/// The shortest way to where a shard was; None when no dump before it has logs that go on to it. All are in order.
+/// Plans from the newest dump with a gap-free binlog to `wanted`, if any. Inputs must be sorted.
 pub fn route(bases: &[Base], runs: &[Run], wanted: &Reached) -> Option<Route> {
     let before = |base: &&Base| base.run <= wanted.run && wanted.gtid.has(&base.has);
     bases.iter().rev().filter(before).find_map(|base| {
@@ -32,7 +32,7 @@ pub fn route(bases: &[Base], runs: &[Run], wanted: &Reached) -> Option<Route> {
     })
 }
 
-/// A server's log goes on until the next one's begins: what the first had beyond that was lost with it.
+/// Each run is used up to the start of the next; anything beyond that was lost with its server.
 fn stretches(base: &Base, runs: &[Run], wanted: &Reached) -> Option<Vec<Stretch>> {
     let (mut at, mut stretches) = (base.has.clone(), Vec::new());
     let place = |number: u32| runs.iter().position(|run| run.number == number);
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn after_a_failover_the_new_servers_log_counts() {
-        // The first server had more than 70 when it died: nobody had confirmed that.
+        // The first server was past 70 when it failed, but those were never acknowledged.
         let (bases, runs) = ([base(1, 10)], [run(1, 5), run(2, 70), run(3, 65)]);
         let expected = vec![(1, "0-1-10..0-1-70".to_owned()), (2, "0-1-70..0-1-90".to_owned())];
         assert_eq!(way(&bases, &runs, 2, 90), Some((10, expected)));

@@ -1,4 +1,4 @@
-//! The servers' own programs, which dump a server, read logs and write what comes of both.
+//! Runs the MariaDB and MySQL tools that dump a server, decode binlogs and load the output.
 
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_local::Programs;
@@ -12,10 +12,10 @@ use std::{
     process::{Child, Command, ExitStatus},
 };
 
-/// What is kept of what a program says on its way to failure.
+/// Number of trailing stderr bytes included in a tool's error.
 const SAID_BYTES_MAX: usize = 600;
 
-/// One of the programs.
+/// An external MariaDB or MySQL binary.
 #[derive(Clone, Copy, Debug)]
 pub enum Tool {
     /// `mariadb-dump`.
@@ -24,11 +24,11 @@ pub enum Tool {
     Binlog,
     /// `mariadb`.
     Client,
-    /// Copies the files of a server that works, and makes them ready for another one.
+    /// Takes a physical backup of a running server, and prepares it for restore.
     Files,
-    /// Unpacks what that one has written.
+    /// Extracts the stream that `Files` writes.
     Unpack,
-    /// A server that only runs what it is told at its start.
+    /// A server that is started only to run bootstrap statements.
     Server,
     /// `mysqldump`.
     MysqlDump,
@@ -56,7 +56,7 @@ impl Tool {
         }
     }
 
-    /// Debian's package.
+    /// The Debian package that provides the binary.
     fn package(self) -> &'static str {
         match self {
             Tool::Dump | Tool::Binlog | Tool::Client => "mariadb-client",
@@ -67,18 +67,18 @@ impl Tool {
         }
     }
 
-    /// The program, about to be started.
+    /// Finds the binary in the default directories and builds a command for it.
     pub fn command(self) -> Result<Command, OperationError> {
         self.command_in(None)
     }
 
-    /// The same, from a folder if it is there.
+    /// Finds the binary, trying `first` before the default directories, and builds a command.
     fn command_in(self, first: Option<&Path>) -> Result<Command, OperationError> {
         let folders = first.map(Path::to_owned).into_iter().chain(Programs::default_folders());
         match folders.map(|one| one.join(self.name())).find(|path| path.is_file()) {
             Some(path) => Ok(Command::new(path)),
             None => {
-                let message = format!("{} is not on this machine", self.name());
+                let message = format!("{} was not found on this host", self.name());
                 Err(OperationError::unavailable("program", message)
                     .hint(format!("install it: apt-get install {}", self.package())))
             }
@@ -95,7 +95,7 @@ impl Tool {
         OperationError::failed("program", format!("{} failed: {}", self.name(), why.trim()))
     }
 
-    /// An error with what the program has said, unless it was successful.
+    /// Turns a failed exit status into an error that includes the end of `log`.
     pub fn ended(self, status: ExitStatus, log: &Path) -> Result<(), OperationError> {
         if status.success() {
             return Ok(());
@@ -106,23 +106,23 @@ impl Tool {
     }
 }
 
-/// The programs of one server's kind.
+/// The tools that match one server's dialect.
 #[derive(Clone, Debug)]
 pub(crate) struct Kit {
     pub dialect: Dialect,
-    /// Where the server's own are, if it is on this machine.
+    /// The server's own `bin` directory, which exists only if the server is on this host.
     folder: PathBuf,
 }
 
 impl Kit {
-    /// Those for a server.
+    /// Detects the dialect and `bin` directory of `server`.
     pub(crate) async fn of(server: &mut Server) -> Result<Self, OperationError> {
         let dialect = Dialect::of_server(server).await?;
         let base = server.texts("SELECT @@basedir").await?.concat().concat();
         Ok(Self { dialect, folder: Path::new(&base).join("bin") })
     }
 
-    /// The program of this kind that does the same.
+    /// Maps a MariaDB tool to its equivalent in this dialect.
     pub(crate) fn tool(&self, tool: Tool) -> Tool {
         match (self.dialect, tool) {
             (Dialect::Mysql, Tool::Dump) => Tool::MysqlDump,
@@ -133,21 +133,21 @@ impl Kit {
         }
     }
 
-    /// It, about to be started.
+    /// Builds a command for this dialect's equivalent of `tool`.
     pub(crate) fn command(&self, tool: Tool) -> Result<Command, OperationError> {
         let folder = (self.dialect == Dialect::Mysql).then_some(&*self.folder);
         self.tool(tool).command_in(folder)
     }
 }
 
-/// Who logs in where, in a file for its owner alone, which is gone with this value.
+/// An owner-only option file with connection settings and credentials. Removed on drop.
 pub struct LoginFile {
     path: PathBuf,
     roots: Option<PathBuf>,
 }
 
 impl LoginFile {
-    /// Writes it beside `beside`.
+    /// Writes the file to `beside` with the extension `login`.
     pub fn write(
         beside: &Path,
         address: &ServerAddress,
@@ -186,7 +186,7 @@ impl LoginFile {
         Ok(file)
     }
 
-    /// The argument, which must come first.
+    /// The `--defaults-file` argument, which must be the tool's first argument.
     pub fn argument(&self) -> String {
         format!("--defaults-file={}", self.path.display())
     }
@@ -196,7 +196,7 @@ impl Drop for LoginFile {
     fn drop(&mut self) {
         for path in std::iter::once(&self.path).chain(&self.roots) {
             if let Err(error) = fs::remove_file(path) {
-                tracing::warn!(path = %path.display(), %error, "a login is left on the disk");
+                tracing::warn!(path = %path.display(), %error, "cannot remove credentials file");
             }
         }
     }

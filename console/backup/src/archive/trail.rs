@@ -1,4 +1,4 @@
-//! Reads from a shard's log what its transactions around a moment have to do with those of other shards.
+//! Extracts cross-shard transaction dependencies from a shard's binlog around a recovery point.
 
 use super::{
     log_file::{LogFile, behind, broken},
@@ -23,16 +23,16 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-/// Steps on each side of the moment: more than a server commits while the shards are asked how far they are.
+/// Transactions read on each side of the point: more than a server commits during one sample.
 const STEPS_MAX: usize = 100_000;
-/// Rows of clients that are remembered of one transaction. Larger ones cannot be undone anyway.
+/// Maximum user rows tracked per transaction. Larger transactions cannot be compensated anyway.
 const ROWS_MAX: usize = 10_000_000;
 
-/// The trail of a shard. It blocks its thread.
+/// Reads a shard's binlog window around `at`. Blocks the thread.
 pub(super) fn trail(place: &Place, shard: ShardId, at: &Reached) -> Result<Trail, OperationError> {
     let files = place.logs(shard, at.run);
     let first = behind(files.clone(), &at.gtid)?.into_iter().next();
-    // The moment may be at the very beginning of its file.
+    // Start one file earlier: the point may be at the very start of its file.
     let first = files.iter().position(|file| Some(file) == first.as_ref()).unwrap_or(0);
     let mut reader = Reader::default();
     for path in &files[first.saturating_sub(1)..] {
@@ -49,7 +49,7 @@ pub(super) fn trail(place: &Place, shard: ShardId, at: &Reached) -> Result<Trail
             }
             match decoder.decode(event).and_then(|event| reader.read(event.body, shard)) {
                 Err(error) if error.is_damage() => return Err(broken(path, &error.to_string())),
-                // What proxies write can be read.
+                // Ignore unsupported events: everything that proxies write can be decoded.
                 Ok(()) | Err(_) => {}
             }
         }
@@ -62,11 +62,11 @@ pub(super) fn trail(place: &Place, shard: ShardId, at: &Reached) -> Result<Trail
 #[derive(Default)]
 struct Reader {
     trail: Trail,
-    /// The one that is being read, and its rows.
+    /// The transaction being read. `rows` holds the hashes of its rows.
     step: Option<Step>,
     rows: Vec<u64>,
     is_behind: bool,
-    /// The rows of branches that nobody has touched since.
+    /// Maps each row written by a branch, and not changed since, to the branch's transaction.
     owners: HashMap<u64, Xid>,
 }
 
@@ -101,10 +101,10 @@ impl Reader {
         Ok(())
     }
 
-    /// A row of the tables that proxies keep; None for one that says nothing of a transaction.
+    /// Interprets a row of a `_shardline` table; `None` if it records no transaction state.
     fn read_own(&mut self, table: &str, change: ChangeKind, row: &Row, on: ShardId) -> Option<()> {
         let [Some(Value::Bytes(name)), Some(state), third, ..] = &row[..] else { return None };
-        // Zeros at the end are not logged.
+        // The binlog omits trailing zero bytes.
         let mut bytes = [0; 16];
         bytes.get_mut(..name.len())?.copy_from_slice(name);
         let (xid, step) = (Xid::from_bytes(bytes), self.step.as_mut()?);
@@ -132,7 +132,7 @@ impl Reader {
 
     fn end_step(&mut self) {
         let Some(step) = self.step.take() else { return };
-        // Whoever comes later in the log comes behind this one, which needs them already.
+        // Later transactions follow this one, so they inherit its dependency on these commits.
         if step.needs.iter().any(|fact| matches!(fact, Fact::Commit(_))) {
             self.owners.retain(|_, xid| !step.needs.contains(&Fact::Commit(*xid)));
         }
@@ -152,7 +152,7 @@ impl Reader {
     }
 }
 
-/// Tells rows apart: by their primary key, or by all values where the log names none.
+/// Hashes a row's primary key, or all its values if the binlog has no key metadata.
 fn identity(table: &TableMap, row: &Row) -> u64 {
     let has_key = table.columns.iter().any(|column| column.primary.is_some());
     let key =

@@ -1,53 +1,55 @@
-//! Transactions over several shards are whole at a moment, or can be undone. How far the shards were was asked within
-//! milliseconds of each other, not at once: one may have what followed from something that came just behind what was asked
-//! of another. Then that one goes on to it. Causes come before what follows from them, so none goes beyond the latest of
-//! all. Pure.
+//! Computes a consistent cut for point-in-time recovery: at the cut, every distributed transaction
+//! is either complete or can be compensated. No I/O.
+//!
+//! The shards' binlog positions are sampled milliseconds apart, not atomically. Shard A's position
+//! may therefore include a transaction that depends on one just past shard B's position; B's cut is
+//! then advanced to include it. A cause precedes its effect, so no cut passes the latest sample.
 
 use shardline_binlog::gtid::executed::Gtid;
 use shardline_model::id::ShardId;
 use shardline_txn::xid::Xid;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
-/// What one shard has, and others may stand on.
+/// An event on one shard that transactions on other shards may depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Fact {
-    /// A transaction's branch on a shard.
+    /// A transaction's branch was written on a shard.
     Branch(Xid, ShardId),
-    /// That a transaction is committed.
+    /// A transaction's commit decision was written.
     Commit(Xid),
 }
 
-/// A local transaction of a log.
+/// One local transaction in a binlog.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) gtid: Gtid,
     pub(super) makes: Option<Fact>,
-    /// A commit needs its branches. What changes rows of a branch needs its commit, if there is one: nobody can undo the
-    /// branch afterwards.
+    /// Dependencies. A commit depends on its branches. A change to a branch's rows depends on that
+    /// transaction's commit, if any, because the branch can no longer be compensated.
     pub(super) needs: Vec<Fact>,
 }
 
-/// A shard's log around a moment.
+/// A window of one shard's binlog around a recovery point.
 #[derive(Debug, Default)]
 pub(super) struct Trail {
-    /// The last steps up to the moment that make or need something.
+    /// The last transactions up to the point that produce or depend on a fact.
     pub(super) before: VecDeque<Step>,
-    /// All of the next ones.
+    /// The transactions after the point, with none skipped.
     pub(super) behind: Vec<Step>,
-    /// Commits that the shard had not forgotten at the moment.
+    /// Commits whose record the shard had not yet deleted at the point.
     pub(super) remembered: HashSet<Xid>,
-    /// Whether the log ends with them, and another server's goes on.
+    /// Whether the run ends here and another server's binlog continues.
     pub(super) breaks_off: bool,
 }
 
-/// How many steps behind the moment each shard has to take; None when a branch that is needed may be lost with a server.
+/// How many transactions past the point each shard needs; `None` if a needed branch may be lost.
 pub(super) fn steps_on(trails: &BTreeMap<ShardId, Trail>) -> Option<BTreeMap<ShardId, usize>> {
     let mut made: HashMap<Fact, (ShardId, usize)> = HashMap::new();
     for (shard, trail) in trails {
         let counted = trail.before.iter().map(|step| (step, 0)).chain(trail.behind.iter().zip(1..));
         made.extend(counted.filter_map(|(step, count)| Some((step.makes?, (*shard, count)))));
     }
-    // Of an old commit, the branch may be further back than a trail goes.
+    // The branch of an old commit may precede the window.
     let is_recent = |xid: Xid| {
         let commit = made.get(&Fact::Commit(xid));
         commit.is_some_and(|(anchor, count)| *count > 0 || trails[anchor].remembered.contains(&xid))
@@ -80,7 +82,7 @@ mod tests {
         Xid { incarnation: Incarnation(1), counter }
     }
 
-    /// Of two shards: `b1` is a branch of transaction 1, `c1` its commit, `w1` writes on its branch; `|` is the moment.
+    /// Two shards. `b1`: branch of txn 1; `c1`: its commit; `w1`: a write over it; `|`: the cut.
     fn trails(logs: [&str; 2]) -> BTreeMap<ShardId, Trail> {
         let trail = |(own, log): (u32, &str)| {
             let step = |word: &str| {

@@ -1,5 +1,5 @@
-//! Backups in object storage that speaks S3. Files are written and read as if they were here: threads of their own send
-//! and fetch pieces, so that whoever reads or writes rows has no more in memory than a few of them.
+//! S3-compatible object storage for backups, behind blocking readers and writers. Background
+//! threads transfer the chunks, so each open file holds only a few chunks in memory.
 
 use futures_util::TryStreamExt;
 use object_store::{
@@ -17,37 +17,35 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// How such a place begins.
+/// URL prefix of an object storage location.
 pub const SCHEME: &str = "s3://";
-/// A piece: storage wants them to be of 5 MiB at least, and no more than 10,000 of a file.
+/// Chunk size. S3 requires parts of at least 5 MiB, and at most 10,000 per object.
 const PIECE_BYTES: usize = 8 << 20;
-/// Pieces of a file that wait to be sent, or to be read.
+/// Number of chunks queued per file for upload or reading.
 const PIECES_AHEAD: usize = 1;
 
-/// A place in a bucket.
+/// A key prefix in a bucket.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
     url: String,
     prefix: String,
-    /// Connections live there.
+    /// The runtime that owns the connections.
     runtime: Handle,
 }
 
-/// What a writer sends.
+/// A message from a writer to its upload thread.
 enum Piece {
     Bytes(Vec<u8>),
     End,
 }
 
-/// A file that is being written.
 struct Upload {
     full: Vec<u8>,
     pieces: SyncSender<Piece>,
     ended: Receiver<io::Result<()>>,
 }
 
-/// A file that is being read.
 struct Download {
     piece: io::Cursor<bytes::Bytes>,
     pieces: Receiver<io::Result<bytes::Bytes>>,
@@ -55,17 +53,17 @@ struct Download {
 
 fn broken(action: &str, name: &str, why: &str) -> OperationError {
     OperationError::unavailable("object_storage", format!("cannot {action} {name}: {why}")).hint(
-        "its place and keys come from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and \
-         AWS_SECRET_ACCESS_KEY of the process that is asked",
+        "check AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the \
+         environment of the Shardline process that handles the request",
     )
 }
 
 fn lost() -> io::Error {
-    io::Error::other("the connection to the object storage is gone")
+    io::Error::other("lost the connection to object storage")
 }
 
 impl Bucket {
-    /// The place `s3://BUCKET/PREFIX`; who may use it, and where the storage is, say the variables of this process.
+    /// Opens `s3://BUCKET/PREFIX`, taking the endpoint and credentials from the environment.
     pub fn at(url: &str) -> Result<Self, OperationError> {
         let rest = url.strip_prefix(SCHEME).unwrap_or(url);
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -82,7 +80,7 @@ impl Bucket {
         })
     }
 
-    /// As it was named.
+    /// The location's URL, without a trailing slash.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
@@ -91,7 +89,7 @@ impl Bucket {
         ObjectPath::from(format!("{}/{id}/{name}", self.prefix))
     }
 
-    /// Asks the storage, whichever thread wants to know.
+    /// Runs a request on the bucket's runtime, so any thread can call it.
     async fn ask<T: Send + 'static>(
         &self,
         action: &str,
@@ -106,7 +104,7 @@ impl Bucket {
         }
     }
 
-    /// All of a file of so many bytes at most; None where there is none.
+    /// Reads a whole object of at most `bytes_max` bytes; `None` if it does not exist.
     pub async fn read(
         &self,
         id: &str,
@@ -118,7 +116,7 @@ impl Bucket {
             match store.get(&path).await {
                 Ok(found) if found.meta.size > bytes_max => Err(object_store::Error::Generic {
                     store: "S3",
-                    source: format!("it has more than {bytes_max} bytes").into(),
+                    source: format!("object is larger than {bytes_max} bytes").into(),
                 }),
                 Ok(found) => Ok(Some(found.bytes().await?.to_vec())),
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
@@ -128,14 +126,14 @@ impl Bucket {
         self.ask("read", &format!("{id}/{name}"), asked).await
     }
 
-    /// Writes a small file.
+    /// Writes a small object in one request.
     pub async fn write(&self, id: &str, name: &str, bytes: Vec<u8>) -> Result<(), OperationError> {
         let (store, path) = (self.store.clone(), self.path(id, name));
         let asked = async move { store.put(&path, PutPayload::from(bytes)).await.map(|_| ()) };
         self.ask("write", &format!("{id}/{name}"), asked).await
     }
 
-    /// Names of all files, below the place.
+    /// Lists all object names, relative to the prefix.
     pub async fn names(&self) -> Result<Vec<String>, OperationError> {
         let (store, prefix) = (self.store.clone(), ObjectPath::from(self.prefix.as_str()));
         let asked = async move {
@@ -152,7 +150,7 @@ impl Bucket {
         self.ask("list", "", asked).await
     }
 
-    /// Removes a file; it may be gone.
+    /// Deletes an object if it exists.
     pub(crate) async fn delete(&self, id: &str, name: &str) -> Result<(), OperationError> {
         let (store, path) = (self.store.clone(), self.path(id, name));
         let asked = async move {
@@ -164,7 +162,7 @@ impl Bucket {
         self.ask("remove", &format!("{id}/{name}"), asked).await
     }
 
-    /// Removes a backup, what makes it one first; true when there was something.
+    /// Deletes a backup, starting with the object `first`. Returns whether anything existed.
     pub(super) async fn remove(&self, id: &str, first: &str) -> Result<bool, OperationError> {
         let (store, folder) = (self.store.clone(), self.path(id, ""));
         let first = self.path(id, first);
@@ -180,17 +178,17 @@ impl Bucket {
         self.ask("remove", id, asked).await
     }
 
-    /// The same for whoever cannot wait.
+    /// Deletes a backup in the background, for callers that cannot await.
     pub(super) fn remove_later(&self, id: &str, first: &str) {
         let (bucket, id, first) = (self.clone(), id.to_owned(), first.to_owned());
         self.runtime.spawn(async move {
             if let Err(error) = bucket.remove(&id, &first).await {
-                tracing::warn!(id, %error, "a broken backup is left");
+                tracing::warn!(id, %error, "cannot remove incomplete backup");
             }
         });
     }
 
-    /// Begins a file.
+    /// Starts a multipart upload.
     pub(super) fn create(&self, id: &str, name: &str) -> impl super::store::Output + use<> {
         let (pieces, waiting) = sync_channel(PIECES_AHEAD);
         let (end, ended) = sync_channel(1);
@@ -205,24 +203,24 @@ impl Bucket {
                             runtime.block_on(upload.put_part(PutPayload::from(bytes)))?;
                         }
                         Ok(Piece::End) => break runtime.block_on(upload.complete()).map(|_| ()),
-                        // Whoever wrote has given up.
+                        // The writer was dropped.
                         Err(_) => break runtime.block_on(upload.abort()),
                     }
                 }
             });
-            // Nobody may wait for it any more.
+            // The writer may be gone.
             let _ = end.send(sent.map_err(|error| io::Error::other(chain(&error))));
         });
         Upload { full: Vec::new(), pieces, ended }
     }
 
-    /// Reads a file.
+    /// Opens an object for streaming reads.
     pub(super) fn open(&self, id: &str, name: &str) -> impl Read + Send + use<> {
         let (piece, pieces) = sync_channel(PIECES_AHEAD);
         let (store, path, runtime) =
             (self.store.clone(), self.path(id, name), self.runtime.clone());
         self.runtime.spawn_blocking(move || {
-            // Each piece is a request of its own: how long the reader takes is no matter to the storage.
+            // One request per chunk, so a slow reader does not hold a request open.
             let failed = |error: object_store::Error| io::Error::other(chain(&error));
             let size = match runtime.block_on(async { store.head(&path).await }) {
                 Ok(found) => found.size,
@@ -233,7 +231,7 @@ impl Bucket {
                 let until = size.min(at + PIECE_BYTES as u64);
                 let read = runtime.block_on(async {
                     match (at, until) {
-                        // Not every storage calls the whole a part.
+                        // Not every store returns a partial response for a full range.
                         (0, until) if until == size => store.get(&path).await?.bytes().await,
                         (at, until) => store.get_range(&path, at..until).await,
                     }

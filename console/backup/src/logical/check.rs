@@ -1,4 +1,4 @@
-//! Looks whether a backup is what was written: every byte of every file, and every row of every table.
+//! Verifies a backup's checksums: every byte of every file, and every row of every table.
 
 use super::{content::Content, crew::Crew, progress::Progress, store::Kept};
 use shardline_admin::error::OperationError;
@@ -7,19 +7,19 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
-/// Findings that are told; one is enough to take another backup.
+/// Maximum number of problems reported. Any one of them calls for a new backup.
 pub const FINDINGS_MAX: usize = 100;
 
-/// Reads all files. What is wrong with them, at most [`FINDINGS_MAX`] of it.
+/// Reads all files and returns the problems found, at most [`FINDINGS_MAX`].
 ///
 /// # Errors
-/// There are no threads for it. A file that cannot be read is a finding.
+/// The worker threads cannot start. An unreadable file is a finding, not an error.
 pub async fn check(
     kept: &Arc<Kept>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    progress.begin("checks files", kept.manifest.rows());
+    progress.begin("verifying files", kept.manifest.rows());
     let crew = Crew::start("backup-check", workers)?;
     let next = Arc::new(AtomicUsize::new(0));
     let all = (0..workers.max(1)).map(|_| {
@@ -31,7 +31,7 @@ pub async fn check(
         let mut content = Content::default();
         table.parts.iter().for_each(|part| content.join(part.content));
         if content != table.content {
-            findings.push(format!("{}: files are missing in the manifest", table.full_name()));
+            findings.push(format!("{}: files are missing from the manifest", table.full_name()));
         }
     }
     if let Some(part) = &kept.manifest.configuration
@@ -44,7 +44,7 @@ pub async fn check(
     Ok(findings)
 }
 
-/// One worker's files.
+/// Worker loop: verifies files until none are left, and returns the problems found.
 fn some(kept: &Kept, next: &AtomicUsize, progress: &Progress) -> Vec<String> {
     let mut findings = Vec::new();
     while let Some((table, part)) = kept.manifest.parts().nth(next.fetch_add(1, Relaxed)) {

@@ -1,4 +1,4 @@
-//! Reads the tables of a backup where they are by now, and says which hold something else.
+//! Compares a backup's row checksums with the tables in a cluster.
 
 use super::{
     content::Content,
@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use std::{collections::VecDeque, sync::Arc};
 
-/// What the workers share.
 struct Comparison {
     tables: Vec<Reading>,
     slices: Mutex<VecDeque<(usize, Slice)>>,
@@ -21,17 +20,17 @@ struct Comparison {
     progress: Arc<Progress>,
 }
 
-/// The tables whose rows are not those of the backup, each with how many there are.
+/// Describes each table whose rows differ from the backup, with both row counts.
 ///
 /// # Errors
-/// A table is not there, or the cluster fails.
+/// A table does not exist, or a query fails.
 pub async fn compare(
     kept: &Arc<Kept>,
     target: &Target,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    progress.begin("compares rows", kept.manifest.rows());
+    progress.begin("comparing rows", kept.manifest.rows());
     let crew = Crew::start("backup-compare", workers)?;
     let catalog = shardline_model::catalog::Catalog::clone(&target.meta.catalog());
     let readings = kept.manifest.tables.iter().map(|entry| {
@@ -67,10 +66,7 @@ pub async fn compare(
     Ok(differs
         .map(|(entry, found)| {
             let (rows, had) = (found.rows, entry.content.rows);
-            format!(
-                "{}: {rows} rows, {had} in the backup; their content differs",
-                entry.full_name()
-            )
+            format!("{}: content differs ({rows} rows, {had} in the backup)", entry.full_name())
         })
         .collect())
 }

@@ -1,5 +1,5 @@
-//! What a backup has of the cluster besides data: clients' accounts and the console's users with their hashes, rules for
-//! new tables, and how alarms, schedules and approvals are set. It is a file like those with rows.
+//! The cluster configuration in a backup: SQL accounts and console users with password hashes,
+//! table rules, and alarm, schedule and approval settings. It uses the format of a data file.
 
 use super::{
     manifest::PartEntry,
@@ -20,12 +20,12 @@ use shardline_model::{
 };
 use std::io;
 
-/// Kinds of records that say how something is to be done, and not what was.
+/// The kinds of catalog records that hold settings rather than history.
 const SETTINGS: [&str; 5] =
     [RULE_SETTINGS, RECEIVERS, SCHEDULES, INSPECTION_SCHEDULE, APPROVAL_POLICY];
 const HEAD: &str = "INSERT INTO configuration (item) VALUES";
 
-/// One thing.
+/// One configuration item.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the variants are named after what they hold")]
 pub enum Item {
@@ -35,7 +35,7 @@ pub enum Item {
     Setting { kind: String, name: String, text: String },
 }
 
-/// All of a cluster.
+/// Collects all configuration items from a catalog.
 pub(super) fn items(catalog: &Catalog) -> Vec<Item> {
     let accounts = catalog.users.values().map(|user| Item::Account(User::clone(user)));
     let people = catalog.access.users.values();
@@ -52,10 +52,10 @@ pub(super) fn items(catalog: &Catalog) -> Vec<Item> {
     accounts.chain(people).chain(rules).chain(settings).collect()
 }
 
-/// Writes the file of a backup.
+/// Writes a backup's configuration file.
 ///
 /// # Errors
-/// The disk's.
+/// An I/O error occurs.
 pub(super) fn write(draft: &Draft, items: &[Item]) -> Result<PartEntry, OperationError> {
     let sealed = if draft.recipients.is_empty() { "" } else { ".age" };
     let name = format!("configuration.sql.zst{sealed}");
@@ -72,7 +72,7 @@ pub(super) fn write(draft: &Draft, items: &[Item]) -> Result<PartEntry, Operatio
     })
 }
 
-/// As a binary literal: nothing in it ends a line or a text.
+/// Encodes an item as a hex literal, which cannot contain a newline or a quote.
 fn row(item: &Item) -> io::Result<Vec<u8>> {
     let text = serde_json::to_vec(item)?;
     Ok(format!("(x'{}')", super::part::digits(&text)).into_bytes())
@@ -80,14 +80,14 @@ fn row(item: &Item) -> io::Result<Vec<u8>> {
 
 fn item(row: &[u8]) -> io::Result<Item> {
     let digits = row.strip_prefix(b"(x'").and_then(|row| row.strip_suffix(b"')"));
-    let digits = digits.ok_or_else(|| io::Error::other("a row of another form"))?;
+    let digits = digits.ok_or_else(|| io::Error::other("malformed configuration row"))?;
     Ok(serde_json::from_slice(&HEXLOWER_PERMISSIVE.decode(digits).unwrap_or_default())?)
 }
 
-/// Everything that a backup has.
+/// Reads all configuration items of a backup.
 ///
 /// # Errors
-/// The disk's, or no key fits.
+/// An I/O error occurs, or no key matches.
 fn read(kept: &Kept, part: &PartEntry) -> io::Result<Vec<Item>> {
     let (mut reader, mut items) = (kept.read(part)?, Vec::new());
     while let Some(row) = reader.next_row()? {
@@ -97,17 +97,17 @@ fn read(kept: &Kept, part: &PartEntry) -> io::Result<Vec<Item>> {
     Ok(items)
 }
 
-/// A backup is without one.
+/// The error for a backup that has no configuration file.
 pub fn no_configuration(kept: &Kept) -> OperationError {
     let message = format!("backup {} has no configuration", kept.manifest.id);
     OperationError::precondition("no_configuration", message)
-        .hint("one of some databases has none, nor has one that came out of an archive")
+        .hint("backups of selected databases and backups made from an archive do not include it")
 }
 
-/// Brings what is not there into a cluster. What was there stays as it is: that is told.
+/// Restores the items that the cluster lacks. Returns a note listing those left unchanged.
 ///
 /// # Errors
-/// The backup has none, or the metadata service does not take it.
+/// The backup has no configuration, or the metadata service is unavailable.
 pub async fn bring(kept: &Kept, meta: &MetaClient) -> Result<Vec<String>, OperationError> {
     let part = kept.manifest.configuration.as_ref().ok_or_else(|| no_configuration(kept))?;
     let items = read(kept, part).map_err(|error| {
@@ -117,7 +117,7 @@ pub async fn bring(kept: &Kept, meta: &MetaClient) -> Result<Vec<String>, Operat
     for item in items {
         let Some(change) = missing(item, &meta.catalog(), &mut there) else { continue };
         match meta.propose(change).await {
-            // Somebody else was faster.
+            // A rejection means that a concurrent change won.
             Ok(_) | Err(ProposeError::Rejected(_)) => {}
             Err(error) => {
                 let reason = shardline_base::chain(&error);
@@ -125,11 +125,12 @@ pub async fn bring(kept: &Kept, meta: &MetaClient) -> Result<Vec<String>, Operat
             }
         }
     }
-    let note = |names: &Vec<String>| format!("left as they were: {}", names.join(", "));
+    let note =
+        |names: &Vec<String>| format!("already present and left unchanged: {}", names.join(", "));
     Ok(if there.is_empty() { Vec::new() } else { vec![note(&there)] })
 }
 
-/// What makes something that a cluster does not have; else its name is noted.
+/// The change that creates `item`; if it already exists, adds its name to `there` instead.
 fn missing(item: Item, catalog: &Catalog, there: &mut Vec<String>) -> Option<Change> {
     let (is_there, name, change) = match item {
         Item::Account(user) => {
@@ -142,7 +143,7 @@ fn missing(item: Item, catalog: &Catalog, there: &mut Vec<String>) -> Option<Cha
             (is_there, name, Change::PutConsoleUser(user))
         }
         Item::Rules(rules) => {
-            (!catalog.rules.is_empty(), "rules for tables".to_owned(), Change::SetRules(rules))
+            (!catalog.rules.is_empty(), "table rules".to_owned(), Change::SetRules(rules))
         }
         Item::Setting { kind, name, text } => {
             let records = catalog.records.get(&kind);

@@ -1,25 +1,25 @@
-//! What a table holds, as a number: equal rows in any order give the same. Pure.
+//! An order-independent checksum of a table's rows. No I/O.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use std::fmt;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A count of rows, and the sum of their hashes.
+/// A row count and the sum of the rows' hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Content {
-    /// How many there are.
+    /// Number of rows.
     pub rows: u64,
     sum: u128,
 }
 
 impl Content {
-    /// Adds a row, as [`super::value`] writes it.
+    /// Adds a row in the backup's text encoding.
     pub fn add(&mut self, row: &[u8]) {
         self.rows += 1;
         self.sum = self.sum.wrapping_add(xxh3_128(row));
     }
 
-    /// Adds the rows of another part.
+    /// Adds all rows of `other`.
     pub fn join(&mut self, other: Content) {
         self.rows += other.rows;
         self.sum = self.sum.wrapping_add(other.sum);
@@ -45,7 +45,7 @@ impl<'de> Deserialize<'de> for Content {
             let (rows, sum) = text.split_once(':')?;
             Some(Content { rows: rows.parse().ok()?, sum: u128::from_str_radix(sum, 16).ok()? })
         };
-        read().ok_or_else(|| D::Error::custom(format!("{text:?} is no checksum of rows")))
+        read().ok_or_else(|| D::Error::custom(format!("invalid row checksum {text:?}")))
     }
 }
 
@@ -63,7 +63,7 @@ mod tests {
     fn the_order_does_not_matter_and_everything_else_does() {
         assert_eq!(of(&["(1,'a')", "(2,'b')"]), of(&["(2,'b')", "(1,'a')"]));
         assert_ne!(of(&["(1,'a')", "(2,'b')"]), of(&["(1,'b')", "(2,'a')"]));
-        // A row that is there twice is not the same as none.
+        // Duplicate rows must not cancel out.
         assert_ne!(of(&["(1)", "(1)"]), of(&[]));
         let mut joined = of(&["(1)"]);
         joined.join(of(&["(2)"]));

@@ -1,27 +1,26 @@
-//! Threads of their own for work that keeps processors busy, so that heartbeats and clients do not wait for it.
+//! A separate worker pool for CPU-heavy work, so that it does not delay heartbeats or clients.
 
 use shardline_admin::error::OperationError;
 use std::future::Future;
 use tokio::runtime::{Builder, Runtime};
 
-/// The most workers of one piece of work.
 pub(super) const WORKERS_MAX: usize = 32;
 
-/// The code of an error that says that another worker has one.
+/// Error code of a worker that stopped because another worker failed.
 const GIVEN_UP: &str = "given_up";
 
-/// What a worker ends with when another one has failed.
+/// The error that a worker returns when another worker has failed.
 pub(super) fn given_up() -> OperationError {
-    OperationError::failed(GIVEN_UP, "another worker has failed")
+    OperationError::failed(GIVEN_UP, "aborted because another worker failed")
 }
 
-/// The threads. They end with the value.
+/// A worker pool. Its threads shut down on drop.
 pub(crate) struct Crew {
     runtime: Option<Runtime>,
 }
 
 impl Crew {
-    /// Starts them: no more than there are processors.
+    /// Starts `workers` threads, capped at the number of CPUs.
     pub(crate) fn start(name: &str, workers: usize) -> Result<Self, OperationError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let built = Builder::new_multi_thread()
@@ -29,23 +28,26 @@ impl Crew {
             .thread_name(name)
             .enable_all()
             .build();
-        let failed = |error| OperationError::failed("threads", format!("no threads: {error}"));
+        let failed = |error| {
+            OperationError::failed("threads", format!("cannot start worker threads: {error}"))
+        };
         Ok(Self { runtime: Some(built.map_err(failed)?) })
     }
 
-    /// Runs something on them to its end.
+    /// Runs `work` to completion on the pool.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, OperationError>> + Send + 'static,
     ) -> Result<T, OperationError> {
         let Some(runtime) = &self.runtime else {
-            return Err(OperationError::failed("threads", "the threads have ended"));
+            return Err(OperationError::failed("threads", "the worker pool has shut down"));
         };
-        let broken = |error| OperationError::failed("broken", format!("a worker ended: {error}"));
+        let broken =
+            |error| OperationError::failed("broken", format!("worker task failed: {error}"));
         runtime.spawn(work).await.map_err(broken)?
     }
 
-    /// Runs several, each to its end. A failure counts more than that others have given up for it.
+    /// Runs all `works` to completion. Reports the original failure, not the aborts it caused.
     pub(crate) async fn all<T: Send + 'static>(
         &self,
         works: impl IntoIterator<

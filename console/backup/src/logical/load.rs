@@ -1,4 +1,4 @@
-//! Writes the rows of a backup through a proxy: several sessions, a file each at a time.
+//! Loads a backup's rows through a proxy, using several sessions that each load one file at a time.
 
 use super::{
     crew::given_up, manifest::PartEntry, progress::Progress, session::Session, spread::Spread,
@@ -12,30 +12,30 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes of a statement; it ends with the row that reaches them.
+/// Target size of an INSERT. The row that reaches it is the statement's last.
 const STATEMENT_BYTES: usize = 256 << 10;
 
-/// A table that gets its rows.
+/// A table being loaded.
 pub(super) struct Loading {
-    /// The start of each statement.
+    /// The INSERT prefix, up to `VALUES`.
     pub(super) insert: String,
-    /// Where its rows go; None when all go to the same servers.
+    /// Predicts each row's shard; `None` if all rows go to the same servers.
     pub(super) spread: Option<Spread>,
 }
 
-/// What the workers share.
+/// State shared by the workers.
 pub(super) struct Load {
-    /// The backup.
+    /// The backup being restored.
     pub(super) kept: Arc<Kept>,
-    /// Its tables, in its order.
+    /// The tables, in manifest order.
     pub(super) tables: Vec<Loading>,
-    /// Files that are left, with the places of their tables.
+    /// The remaining files, each with its index into `tables`.
     pub(super) parts: Mutex<VecDeque<(usize, PartEntry)>>,
-    /// How far it is.
+    /// Progress counters and the abort flag.
     pub(super) progress: Arc<Progress>,
 }
 
-/// A statement that grows.
+/// A multi-row INSERT being built.
 #[derive(Default)]
 struct Batch {
     sql: Vec<u8>,
@@ -43,7 +43,7 @@ struct Batch {
 }
 
 impl Load {
-    /// Writes files until there are no more.
+    /// Worker loop: loads files until none are left.
     pub(super) async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
         let written = self.write(&mut session).await;
         if written.is_err() {
@@ -83,7 +83,7 @@ impl Load {
             }
             batch.sql.extend_from_slice(row);
             batch.rows += 1;
-            // Rows whose owner is not known may belong to several shards.
+            // Rows with an unknown owner may belong to different shards, so send each alone.
             let alone = table.spread.is_some() && owner.is_none();
             if alone || batch.sql.len() >= STATEMENT_BYTES {
                 let full = std::mem::take(batch);
@@ -102,7 +102,7 @@ impl Load {
         }
         let (rows, bytes) = (batch.rows, batch.sql.len() as u64);
         let sql = String::from_utf8(batch.sql)
-            .map_err(|_| OperationError::precondition("damaged", "a row is not UTF-8"))?;
+            .map_err(|_| OperationError::precondition("damaged", "a row is not valid UTF-8"))?;
         session.insist(&sql).await?;
         self.progress.count(rows, bytes);
         Ok(())

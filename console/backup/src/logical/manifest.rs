@@ -1,148 +1,148 @@
-//! What a backup says of itself: which moment it is, which tables there are, and what every file must hold.
+//! The backup manifest: the snapshot time, the schema, and the expected content of every file.
 
 use super::content::Content;
 use serde::{Deserialize, Serialize};
 
-/// The newest version of the form: from 2 on rows may be encrypted.
+/// The current backup format version. Version 2 added encryption.
 pub const FORMAT: u32 = 2;
 
-/// A backup.
+/// The description of one backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The version of the form.
+    /// Backup format version.
     pub format: u32,
-    /// The backup's name.
+    /// Backup id.
     pub id: String,
-    /// The cluster.
+    /// Cluster name.
     pub cluster: String,
     /// The version of Shardline that wrote it.
     pub version: String,
-    /// The moment, in seconds since 1970.
+    /// Time of the snapshot, in Unix seconds.
     pub moment_unix_s: u64,
-    /// The catalog's version at that moment.
+    /// Catalog epoch at the snapshot.
     pub epoch: u64,
-    /// The shards that there were, the oldest first.
+    /// Shard names at the snapshot, oldest first.
     pub shards: Vec<String>,
-    /// The databases.
+    /// The databases in the backup.
     pub databases: Vec<DatabaseEntry>,
-    /// The tables, in the order in which they were made.
+    /// The tables, in creation order.
     pub tables: Vec<TableEntry>,
-    /// Views and stored programs of the servers.
+    /// Views and stored programs.
     pub definitions: Vec<DefinitionEntry>,
     /// Rules for new tables.
     pub rules: Vec<RuleEntry>,
-    /// Clients' accounts, without anything secret.
+    /// Names of the SQL accounts, without credentials.
     pub users: Vec<String>,
-    /// Accounts, users of the console, and how the cluster is set: in a file of its own, since there are hashes in it.
+    /// The file with accounts, console users and settings; separate because it has password hashes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<PartEntry>,
-    /// Public keys that its rows are encrypted for; none where they are not.
+    /// Public keys that the rows are encrypted to; empty if the backup is not encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
 }
 
-/// A database.
+/// A database in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseEntry {
-    /// Its name.
+    /// Database name.
     pub name: String,
-    /// The statement that makes it.
+    /// The `CREATE DATABASE` statement.
     pub create: String,
 }
 
-/// A table.
+/// A table in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableEntry {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub name: String,
-    /// The statement that makes it.
+    /// The `CREATE TABLE` statement.
     pub create: String,
-    /// How it is spread; None where that is what is usual.
+    /// The distribution clause; `None` for the default distribution.
     pub clause: Option<String>,
-    /// The columns of a row, in the order of the files.
+    /// Column names, in the order used in the data files.
     pub columns: Vec<String>,
-    /// From here on the cluster gives out numbers for its AUTO_INCREMENT column.
+    /// The next AUTO_INCREMENT value that the cluster would allocate.
     pub next_id: Option<u64>,
-    /// Indexes over all shards.
+    /// The table's global indexes.
     pub global_indexes: Vec<GlobalIndexEntry>,
-    /// Its rows.
+    /// Row count and checksum of the whole table.
     pub content: Content,
-    /// Its files.
+    /// The table's data files.
     pub parts: Vec<PartEntry>,
 }
 
 impl TableEntry {
-    /// `database.table`.
+    /// The qualified name, `database.table`.
     pub fn full_name(&self) -> String {
         format!("{}.{}", self.database, self.name)
     }
 }
 
-/// An index over all shards.
+/// A global index of a table in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GlobalIndexEntry {
-    /// Its name.
+    /// Index name.
     pub name: String,
-    /// Its columns.
+    /// The indexed columns.
     pub columns: Vec<String>,
-    /// Several rows may have the same values.
+    /// Whether the index is non-unique.
     #[serde(default)]
     pub repeats: bool,
 }
 
-/// A file with rows of one table.
+/// A data file with rows of one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartEntry {
-    /// Its name in the backup's folder.
+    /// File name within the backup directory.
     pub file: String,
-    /// Its length.
+    /// File size, in bytes.
     pub bytes: u64,
-    /// The length of its text.
+    /// Uncompressed size, in bytes.
     pub text_bytes: u64,
-    /// SHA-256 of the file, in hexadecimal digits.
+    /// SHA-256 of the file, in hexadecimal.
     pub sha256: String,
-    /// Its rows.
+    /// Row count and checksum of the file.
     pub content: Content,
 }
 
 /// A view or a stored program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefinitionEntry {
-    /// `VIEW`, `PROCEDURE` ...
+    /// Object type, such as `VIEW` or `PROCEDURE`.
     pub kind: String,
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Object name.
     pub name: String,
-    /// The statement that makes it.
+    /// The `CREATE` statement.
     pub create: String,
 }
 
-/// A rule for tables that are made without a clause.
+/// A rule for tables that are created without a distribution clause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleEntry {
-    /// The database, or a pattern.
+    /// Database name or pattern.
     pub database: String,
-    /// The table, or a pattern.
+    /// Table name or pattern.
     pub table: String,
-    /// The clause.
+    /// The distribution clause to apply.
     pub clause: String,
 }
 
 impl Manifest {
-    /// Rows of all tables.
+    /// Total number of rows in all tables.
     pub fn rows(&self) -> u64 {
         self.tables.iter().map(|table| table.content.rows).sum()
     }
 
-    /// All files with their tables.
+    /// Iterates over all data files with their tables.
     pub fn parts(&self) -> impl Iterator<Item = (&TableEntry, &PartEntry)> {
         self.tables.iter().flat_map(|table| table.parts.iter().map(move |part| (table, part)))
     }
 
-    /// The length of all files.
+    /// Total size of all data files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.parts().map(|(_, part)| part.bytes).sum()
     }

@@ -1,6 +1,6 @@
-//! Sessions that see one and the same moment of all shards. One alone opens its snapshots behind a commit barrier, which
-//! nobody feels. For several to see the same, nobody may write while they open theirs: the cluster's read lock sees to
-//! that, for fifteen seconds at most.
+//! Opens sessions that share one consistent snapshot of all shards. A single session needs only a
+//! commit barrier, which clients do not notice. Several sessions need writes blocked while they
+//! open their snapshots; the cluster's read lock does that, for at most 15 s.
 
 use super::{
     crew::Crew,
@@ -12,26 +12,26 @@ use shardline_meta_client::MetaClient;
 use shardline_model::catalog::Catalog;
 use std::{sync::Arc, time::Duration};
 
-/// Opens snapshots of all shards that belong to one moment.
+/// Opens a consistent snapshot of all shards.
 pub(super) const SNAPSHOT: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
-/// How long the lock waits for transactions that write, in seconds; then one session has to do.
+/// Seconds the read lock waits for write transactions before falling back to one session.
 const LOCK_WAIT_S: u32 = 5;
 
-/// How long the snapshots may take to be opened, and the lock to be given up: nobody writes meanwhile.
+/// Timeout for opening the snapshots, and for unlocking. Writes are blocked meanwhile.
 const HELD_MAX: Duration = Duration::from_secs(5);
 
-/// A moment, and who sees it.
+/// A consistent snapshot and the sessions that share it.
 pub(super) struct Moment {
-    /// In a transaction each.
+    /// The sessions, each with an open transaction.
     pub(super) sessions: Vec<Session>,
-    /// The catalog of that moment.
+    /// The catalog at the snapshot.
     pub(super) catalog: Catalog,
-    /// When it was.
+    /// Time of the snapshot, in Unix seconds.
     pub(super) unix_s: u64,
 }
 
 impl Moment {
-    /// Opens so many sessions, or one where long transactions are in the way.
+    /// Opens `wanted` sessions, or only one if long transactions block the read lock.
     pub(super) async fn open(
         crew: &Crew,
         login: &Login,
@@ -54,7 +54,7 @@ impl Moment {
     }
 }
 
-/// A copy: whoever holds the client's own keeps proxies from acknowledging newer ones.
+/// Clones the catalog: holding the client's snapshot would block acknowledging newer epochs.
 fn now(meta: &MetaClient) -> (Catalog, u64) {
     (Catalog::clone(&meta.catalog()), unix_s())
 }
@@ -64,7 +64,7 @@ async fn alone(session: &mut Session, meta: &MetaClient) -> Result<(Catalog, u64
     Ok(now(meta))
 }
 
-/// Opens the snapshots of all sessions while nobody writes.
+/// Opens the snapshots of all sessions under the read lock.
 async fn together(
     login: &Login,
     sessions: &mut Vec<Session>,
@@ -73,20 +73,20 @@ async fn together(
     let mut lock = Session::open(login).await?;
     lock.run(&format!("SET lock_wait_timeout = {LOCK_WAIT_S}")).await?;
     if !lock.run_unless_locked("FLUSH TABLES WITH READ LOCK").await? {
-        tracing::info!("long transactions write: one session reads the backup");
+        tracing::info!("read lock blocked by long write transactions; backing up with one session");
         sessions.truncate(1);
         return alone(&mut sessions[0], meta).await;
     }
     let opened = sessions.iter_mut().map(|session| session.run(SNAPSHOT));
     let opened = tokio::time::timeout(HELD_MAX, futures_util::future::join_all(opened)).await;
     let now = now(meta);
-    // Given up in any case, if need be with its session: others wait for it.
+    // Always release the lock, by closing its session if necessary: writers are waiting.
     let unlocked = tokio::time::timeout(HELD_MAX, lock.run("UNLOCK TABLES")).await;
     drop(lock);
     let late = |_| {
-        let message = format!("the shards showed no moment within {} s", HELD_MAX.as_secs());
+        let message = format!("cannot open a consistent snapshot within {} s", HELD_MAX.as_secs());
         OperationError::timed_out("moment", message)
-            .hint("is a shard busy or away? shardline status; then take the backup again")
+            .hint("check shardline status for a busy or unreachable shard, then retry")
     };
     unlocked.map_err(late)??;
     opened.map_err(late)?.into_iter().collect::<Result<(), _>>().map(|()| now)

@@ -1,6 +1,6 @@
-//! A file with rows of one table: SQL that any server takes, a row a line, compressed by zstd. Both ways hash what is
-//! in the file, so that a changed byte and a missing end are found. Files are read and written where they are, in
-//! bounded memory.
+//! A backup data file: rows of one table as portable SQL, one row per line, compressed with zstd.
+//! The reader and the writer both hash the file, to detect corruption and truncation. Files are
+//! streamed in bounded memory.
 
 use super::{
     content::Content,
@@ -16,24 +16,24 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes of a statement in the file; it ends with the row that reaches them.
+/// Target size of a statement in the file. The row that reaches it is the statement's last.
 const STATEMENT_BYTES: u64 = 1 << 20;
-/// The longest line that is read: a row has no more than a packet has.
+/// Maximum line length when reading. A row never exceeds one packet.
 const LINE_BYTES_MAX: u64 = 2 << 30;
-/// How hard zstd tries.
+/// zstd compression level.
 const LEVEL: i32 = 3;
-/// What a session needs that runs the file.
+/// The session settings required to load a data file.
 pub const SETTINGS: &str = "SET NAMES utf8mb4, time_zone = '+00:00', foreign_key_checks = 0, \
      sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'";
 
-/// The hash of what has passed, and its length.
+/// Running hash and length of a byte stream.
 #[derive(Default)]
 struct Passed {
     hash: Sha256,
     bytes: u64,
 }
 
-/// A file, or what reads one, and what has passed.
+/// A reader or writer that hashes the bytes passing through it.
 struct Hashed<T> {
     inner: T,
     passed: Arc<Mutex<Passed>>,
@@ -55,12 +55,12 @@ impl Passed {
     fn check(&mut self, entry: &PartEntry) -> io::Result<()> {
         if self.bytes != entry.bytes {
             let (now, then) = (self.bytes, entry.bytes);
-            let text = format!("it has {now} bytes and had {then} when it was written");
+            let text = format!("file size is {now} bytes, expected {then}");
             return Err(io::Error::other(text));
         }
         match digits(&self.hash.finalize_reset()) == entry.sha256 {
             true => Ok(()),
-            false => Err(io::Error::other("its bytes are not those that were written")),
+            false => Err(io::Error::other("file checksum mismatch")),
         }
     }
 }
@@ -86,10 +86,10 @@ impl<T: Read> Read for Hashed<T> {
 }
 
 impl PartEntry {
-    /// Compares the bytes alone, whatever they mean.
+    /// Verifies the file's size and SHA-256 without decoding it.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// Either differs, or an I/O error occurs.
     pub(super) fn check_bytes(&self, file: impl Read) -> io::Result<()> {
         let mut file = Hashed::new(file);
         io::copy(&mut file, &mut io::sink())?;
@@ -97,28 +97,28 @@ impl PartEntry {
     }
 }
 
-/// The digits of a hash.
+/// Encodes bytes as lowercase hexadecimal.
 pub fn digits(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)
 }
 
-/// Writes a file.
+/// Writes a data file.
 pub struct PartWriter {
     name: String,
-    /// The start of each statement, up to VALUES.
+    /// The INSERT prefix, up to `VALUES`.
     head: String,
     out: zstd::stream::write::Encoder<'static, Sealed<Hashed<Box<dyn Output>>>>,
     content: Content,
     text_bytes: u64,
-    /// Where the statement that is open ends at the earliest; None before the first row.
+    /// Text offset after which the open statement ends; `None` before the first row.
     statement_until: Option<u64>,
 }
 
 impl PartWriter {
-    /// Begins a file of rows for `head`: `INSERT INTO t (a, b) VALUES`. It is compressed, then encrypted.
+    /// Starts a compressed, then encrypted file. `head` is `INSERT INTO t (a, b) VALUES`.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub fn new(
         name: String,
         file: Box<dyn Output>,
@@ -138,10 +138,10 @@ impl PartWriter {
         self.out.write_all(text)
     }
 
-    /// Adds a row: `(1,'a')`.
+    /// Appends a row such as `(1,'a')`.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub fn push(&mut self, row: &[u8]) -> io::Result<()> {
         match self.statement_until {
             Some(until) if self.text_bytes < until => self.write(b",\n")?,
@@ -160,15 +160,15 @@ impl PartWriter {
         self.write(row)
     }
 
-    /// The length of the text so far.
+    /// Uncompressed bytes written so far.
     pub fn text_bytes(&self) -> u64 {
         self.text_bytes
     }
 
-    /// Ends the file; it is on the disk then.
+    /// Finishes the file and makes it durable.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub fn finish(mut self) -> io::Result<PartEntry> {
         if self.statement_until.is_some() {
             self.write(b";\n")?;
@@ -186,7 +186,7 @@ impl PartWriter {
     }
 }
 
-/// Reads a file's rows.
+/// Reads the rows of a data file.
 pub struct PartReader {
     lines: BufReader<zstd::stream::read::Decoder<'static, BufReader<Box<dyn Read + Send>>>>,
     passed: Arc<Mutex<Passed>>,
@@ -195,10 +195,10 @@ pub struct PartReader {
 }
 
 impl PartReader {
-    /// Begins to read; `keys` where the file is encrypted.
+    /// Opens a data file. Pass `keys` if it is encrypted.
     ///
     /// # Errors
-    /// The disk's, or no key fits.
+    /// An I/O error occurs, or no key matches.
     pub fn new(file: impl Read + Send + 'static, keys: Option<&Identities>) -> io::Result<Self> {
         let file = Hashed::new(file);
         let passed = file.passed.clone();
@@ -212,10 +212,10 @@ impl PartReader {
         Ok(Self { lines, passed, line: Vec::new(), content: Content::default() })
     }
 
-    /// The next row; None at the end.
+    /// Reads the next row; `None` at the end of the file.
     ///
     /// # Errors
-    /// The disk's, or the file is no zstd.
+    /// An I/O error occurs, or the file is not valid zstd.
     pub fn next_row(&mut self) -> io::Result<Option<&[u8]>> {
         loop {
             self.line.clear();
@@ -226,26 +226,26 @@ impl PartReader {
             if self.line.first() != Some(&b'(') {
                 continue;
             }
-            // Behind a row there is a comma or a semicolon.
+            // Strip the comma or semicolon after the row.
             let end = self.line.iter().rposition(|byte| *byte == b')');
             let row = end.and_then(|end| self.line.get(..=end));
-            let row = row.ok_or_else(|| io::Error::other("a row has no end"))?;
+            let row = row.ok_or_else(|| io::Error::other("unterminated row"))?;
             self.content.add(row);
             return Ok(Some(row));
         }
     }
 
-    /// Reads to the end and compares with what there must be.
+    /// Reads the rest of the file and verifies it against `entry`.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The size or a checksum differs, or an I/O error occurs.
     pub fn finish(mut self, entry: &PartEntry) -> io::Result<()> {
         while self.next_row()?.is_some() {}
         let mut rest = self.lines.into_inner().finish();
         io::copy(&mut rest, &mut io::sink())?;
         self.passed.lock().check(entry)?;
         if self.content != entry.content {
-            return Err(io::Error::other("its rows are not those that were written"));
+            return Err(io::Error::other("row checksum mismatch"));
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! How far long work is, for those who watch it.
+//! Progress reporting for backups and restores.
 
 use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// What is counted while it goes on.
+/// Live progress counters, shared by the workers.
 #[derive(Debug, Default)]
 pub struct Progress {
     step: Mutex<String>,
@@ -15,21 +15,21 @@ pub struct Progress {
     given_up: AtomicBool,
 }
 
-/// The same at one moment.
+/// Progress of a running backup, verification or restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgressView {
-    /// What is being done.
+    /// Description of the current step.
     pub step: String,
-    /// Rows that were read or written.
+    /// Rows read or written in this step.
     pub rows: u64,
-    /// Rows that there will be, by the servers' estimate.
+    /// Estimated total number of rows in this step.
     pub rows_expected: u64,
-    /// Bytes of text.
+    /// Uncompressed bytes processed in this step.
     pub bytes: u64,
 }
 
 impl Progress {
-    /// Another step begins, of which so many rows are expected.
+    /// Starts a new step and resets the counters.
     pub fn begin(&self, step: &str, rows_expected: u64) {
         step.clone_into(&mut self.step.lock());
         self.rows.store(0, Relaxed);
@@ -37,23 +37,23 @@ impl Progress {
         self.rows_expected.store(rows_expected, Relaxed);
     }
 
-    /// Counts rows.
+    /// Adds processed rows and bytes.
     pub fn count(&self, rows: u64, bytes: u64) {
         self.rows.fetch_add(rows, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// One of several workers has failed: the others need not go on.
+    /// Signals the other workers to stop after one has failed.
     pub fn give_up(&self) {
         self.given_up.store(true, Relaxed);
     }
 
-    /// Whether that has happened.
+    /// Whether a worker has failed.
     pub fn is_given_up(&self) -> bool {
         self.given_up.load(Relaxed)
     }
 
-    /// How far it is now.
+    /// Takes a snapshot of the counters.
     pub fn view(&self) -> ProgressView {
         ProgressView {
             step: self.step.lock().clone(),

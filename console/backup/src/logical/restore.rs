@@ -1,5 +1,5 @@
-//! Brings a backup into a cluster: databases and tables first, spread over the shards that there are, then the rows
-//! through the proxy's own routing, then what is unique over all shards. It counts what has arrived.
+//! Restores a backup into a cluster: creates the schema on the current shards, loads the rows
+//! through the proxy's routing, verifies row counts, and builds the global indexes.
 
 use super::{
     crew::Crew,
@@ -23,20 +23,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long new tables may take to be seen here.
+/// Timeout for new tables to appear in this process's catalog.
 const SEEN_MAX: Duration = Duration::from_secs(30);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// The cluster that gets the rows.
+/// The cluster to restore into.
 #[derive(Clone)]
 pub struct Target {
-    /// A proxy of it.
+    /// Login for one of its proxies.
     pub login: Login,
-    /// Its catalog.
+    /// Client of its metadata service.
     pub meta: Arc<MetaClient>,
 }
 
-/// Databases of a backup that have tables in a cluster.
+/// The backup's databases that already contain tables in `catalog`.
 pub fn occupied(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
     let has_tables = |name: &&String| {
         catalog.databases.get(*name).is_some_and(|database| !database.tables.is_empty())
@@ -44,10 +44,10 @@ pub fn occupied(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
     manifest.databases.iter().map(|database| &database.name).filter(has_tables).cloned().collect()
 }
 
-/// Restores a backup, after dropping these databases. What of it could not be restored.
+/// Drops the `dropped` databases and restores a backup. Returns notes on objects not restored.
 ///
 /// # Errors
-/// A statement fails, a file is damaged, or not every row has arrived. Then it may begin anew.
+/// A statement fails, a file is corrupt, or a row count differs. The restore can be rerun.
 pub async fn restore(
     kept: &Arc<Kept>,
     target: &Target,
@@ -56,7 +56,7 @@ pub async fn restore(
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let crew = Crew::start("restore", workers)?;
-    progress.begin("makes tables", 0);
+    progress.begin("creating tables", 0);
     let catalog = Catalog::clone(&target.meta.catalog());
     let shards = catalog.open_shards().into_iter().filter_map(|id| catalog.shards.get(&id));
     let shards: Vec<String> = shards.map(|shard| shard.name.clone()).collect();
@@ -69,7 +69,7 @@ pub async fn restore(
     })
     .await?;
     let tables = loading(target, &kept.manifest).await?;
-    progress.begin("writes rows", kept.manifest.rows());
+    progress.begin("loading rows", kept.manifest.rows());
     let parts = kept.manifest.tables.iter().enumerate();
     let parts =
         parts.flat_map(|(place, table)| table.parts.iter().map(move |part| (place, part.clone())));
@@ -84,7 +84,7 @@ pub async fn restore(
         async move { load.run(Session::open(&login).await?).await }
     });
     crew.all(all).await?;
-    progress.begin("counts rows", kept.manifest.rows());
+    progress.begin("counting rows", kept.manifest.rows());
     let (login, source) = (target.login.clone(), kept.clone());
     crew.run(async move {
         let mut session = Session::open(&login).await?;
@@ -109,7 +109,7 @@ async fn define(
         let create = create.replacen("CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS", 1);
         session.run(&create).await?;
     }
-    // What names a table that comes later is tried again.
+    // Retry tables that refer to a table created later.
     let mut left: Vec<&TableEntry> = manifest.tables.iter().collect();
     while !left.is_empty() {
         let (before, mut later, mut last) = (left.len(), Vec::new(), None);
@@ -128,8 +128,8 @@ async fn define(
     Ok(())
 }
 
-/// The statement that makes a table where shards have other names: those that are gone are replaced in turn. Values
-/// become unique over all shards when the rows are there.
+/// Adapts a `CREATE TABLE` to the current shards, replacing missing ones round-robin. Unique global
+/// indexes become plain keys until the rows are loaded.
 fn placed(table: &TableEntry, before: &[String], now: &[String]) -> String {
     let mut create = table.create.clone();
     for index in &table.global_indexes {
@@ -150,7 +150,7 @@ fn placed(table: &TableEntry, before: &[String], now: &[String]) -> String {
     create.replacen(&carrier(clause), &carrier(&placed), 1)
 }
 
-/// Waits until the tables are seen here, and lets their numbers go on behind those that were given out.
+/// Waits for the tables to appear in the catalog, and restores their AUTO_INCREMENT counters.
 async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, OperationError> {
     let begun = Instant::now();
     let catalog = loop {
@@ -162,7 +162,10 @@ async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, O
         match missing {
             None => break catalog,
             Some(table) if begun.elapsed() > SEEN_MAX => {
-                let message = format!("{} was made and is not seen", table.full_name());
+                let message = format!(
+                    "timed out waiting for new table {} to appear in the catalog",
+                    table.full_name()
+                );
                 return Err(OperationError::timed_out("catalog", message));
             }
             Some(_) => tokio::time::sleep(LOOK_PAUSE).await,
@@ -180,7 +183,7 @@ async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, O
         }
         let reading = Reading::of(table);
         if reading.columns != entry.columns {
-            let message = format!("{} has other columns by now", entry.full_name());
+            let message = format!("the columns of {} differ from the backup", entry.full_name());
             return Err(OperationError::precondition("columns", message));
         }
         let spread = Spread::of(&catalog, table, &entry.columns);
@@ -189,7 +192,7 @@ async fn loading(target: &Target, manifest: &Manifest) -> Result<Vec<Loading>, O
     Ok(all)
 }
 
-/// Counts all rows, and makes what comes after them. What could not be made.
+/// Verifies row counts, then creates global indexes, views and stored programs. Returns notes.
 async fn conclude(
     session: &mut Session,
     manifest: &Manifest,
@@ -200,9 +203,9 @@ async fn conclude(
         let counted = counted.first().and_then(|row| row.first()).cloned().unwrap_or_default();
         if counted != table.content.rows.to_string() {
             let (table, rows) = (table.full_name(), table.content.rows);
-            let message = format!("{table} has {counted} rows, {rows} were restored");
+            let message = format!("{table} has {counted} rows, but {rows} were restored");
             return Err(OperationError::failed("rows", message)
-                .hint("did somebody write there meanwhile? run it again"));
+                .hint("check for concurrent writes to the table, then rerun the restore"));
         }
         for index in &table.global_indexes {
             let repeats = index.repeats;
@@ -219,7 +222,7 @@ async fn conclude(
         session.run(&format!("USE {}", quote_identifier(&one.database))).await?;
         if let Err(error) = session.run(&one.create).await {
             notes.push(format!(
-                "{} {}.{} is in the manifest and was not made: {}",
+                "cannot restore {} {}.{}: {}",
                 one.kind, one.database, one.name, error.message
             ));
         }

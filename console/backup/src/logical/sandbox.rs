@@ -1,5 +1,5 @@
-//! Restores a backup into a cluster of its own that is started for it on this machine, compares every row and takes
-//! the cluster away again: the proof that it can be restored, and how long that takes.
+//! Test restore: restores a backup into a temporary local cluster, compares every row, and removes
+//! the cluster. This proves that the backup is restorable and measures the recovery time.
 
 use super::{
     compare::compare,
@@ -28,35 +28,35 @@ use std::{
 };
 use tokio::process::Child;
 
-/// How long the cluster may take to be ready, and to stop.
+/// Timeouts for the cluster to become ready, and to stop.
 const READY_MAX: Duration = Duration::from_secs(180);
 const STOP_MAX: Duration = Duration::from_secs(60);
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
-/// How often it is started: its ports were free, until another cluster that starts again took back its own.
+/// Maximum start attempts. Another cluster that restarts can reclaim the chosen ports.
 const STARTS_MAX: usize = 3;
-/// The one account of such a cluster.
+/// The temporary cluster's only account.
 const USER: &str = "sandbox";
-/// Variables that would tell the new cluster what the one of this process is told.
+/// Prefix of the environment variables that the temporary cluster must not inherit.
 const OURS: &str = "SHARDLINE_";
-/// What is kept of them: where the servers' programs are.
+/// Variables that it does inherit, because they locate the server binaries.
 const KEPT: [&str; 2] = ["SHARDLINE_MARIADBD", "SHARDLINE_SEARCH_PATH"];
 
-/// What came of it.
+/// The result of a test restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proof {
-    /// From nothing to a cluster with all rows.
+    /// Time to start the cluster and restore all rows.
     pub recovery: Duration,
-    /// Tables whose rows are not those of the backup.
+    /// Tables whose rows differ from the backup.
     pub findings: Vec<String>,
 }
 
-/// A cluster that is gone with this value, or with this process. Only who has this value can log in.
+/// A temporary cluster with a random password. Stops on drop or when this process exits.
 pub struct Sandbox {
     dir: PathBuf,
     child: Child,
     run: RunState,
     password: String,
-    /// Its thread starts the process, which ends with it.
+    /// Owns the thread that spawned the child, which exits when that thread does.
     _spawner: Spawner,
 }
 
@@ -64,7 +64,7 @@ fn failed(failure: Failure) -> OperationError {
     OperationError::failed("sandbox", failure.message)
 }
 
-/// Restores into a new cluster with so many shards, beside the backup.
+/// Restores into a temporary cluster of `shards` shards and compares all rows.
 ///
 /// # Errors
 /// The cluster does not start, or the restore fails.
@@ -75,7 +75,7 @@ pub async fn prove(
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Proof, OperationError> {
-    progress.begin("starts a cluster to restore into", 0);
+    progress.begin("starting a temporary cluster", 0);
     let begun = Instant::now();
     let dir = kept.room().join(format!(".{}.sandbox", kept.manifest.id));
     let wanted = ["--shards".into(), shards.to_string().into()];
@@ -95,7 +95,7 @@ pub async fn prove(
     stopped.map(|()| proof)
 }
 
-/// Where its accounts are declared.
+/// Path of the configuration file that declares the cluster's account.
 fn file_of(dir: &Path) -> PathBuf {
     dir.with_extension("yaml")
 }
@@ -104,7 +104,7 @@ fn remove(dir: &Path) -> Result<(), OperationError> {
     drop(fs::remove_file(file_of(dir)));
     match Folder::open(dir).map_err(failed)? {
         Some(folder) => folder.purge().map(drop).map_err(failed),
-        // It had not become one yet.
+        // The directory was never initialized as a cluster.
         None => match fs::remove_dir_all(dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 let message = format!("cannot remove {}: {error}", dir.display());
@@ -116,8 +116,8 @@ fn remove(dir: &Path) -> Result<(), OperationError> {
 }
 
 impl Sandbox {
-    /// Starts a new cluster in a folder, with these arguments of `up`. What is left of another one there is removed.
-    /// `server` is the server program of the cluster that is backed up, if this process knows it.
+    /// Starts a cluster in `dir` with the `up` arguments `wanted`, removing any leftovers there.
+    /// `server` is the server binary of the source cluster, if known.
     pub async fn start(
         dir: &Path,
         wanted: &[OsString],
@@ -132,7 +132,7 @@ impl Sandbox {
         for _ in 1..STARTS_MAX {
             match &started {
                 Err(error) if begun.elapsed() < patience => {
-                    tracing::warn!(%error, "the cluster to restore into is started again");
+                    tracing::warn!(%error, "temporary cluster failed to start; retrying");
                 }
                 Ok(_) | Err(_) => break,
             }
@@ -140,7 +140,7 @@ impl Sandbox {
             started = Self::start_anew(dir, wanted, patience).await;
         }
         if started.is_err() {
-            // The failure says more than what may be left.
+            // Report the start failure rather than a cleanup failure.
             drop(remove(dir));
         }
         started
@@ -153,7 +153,10 @@ impl Sandbox {
     ) -> Result<Self, OperationError> {
         let password = random(24)?;
         let broken = |error: &dyn std::error::Error| {
-            OperationError::failed("sandbox", format!("cannot start a cluster: {}", chain(error)))
+            OperationError::failed(
+                "sandbox",
+                format!("cannot start a temporary cluster: {}", chain(error)),
+            )
         };
         let program = std::env::current_exe().map_err(|error| broken(&error))?;
         // `up` refuses a directory with logs in it that it has not claimed.
@@ -192,7 +195,7 @@ impl Sandbox {
         Ok(Self { dir: dir.to_owned(), child, run, password, _spawner: spawner })
     }
 
-    /// Who may log in, and where.
+    /// The login for the cluster's proxy.
     pub fn login(&self) -> Login {
         Login {
             host: "127.0.0.1".to_owned(),
@@ -202,31 +205,34 @@ impl Sandbox {
         }
     }
 
-    /// Its catalog.
+    /// Connects to the cluster's metadata service.
     pub async fn meta(&self) -> Result<Arc<MetaClient>, OperationError> {
         let client = ClientConfig::new(self.run.meta.clone());
         let meta = MetaClient::connect(client, &Shutdown::new()).await;
         meta.map_err(|error| OperationError::unavailable("sandbox", chain(&error)))
     }
 
-    /// Stops the cluster and removes its folder.
+    /// Stops the cluster and removes its directory.
     pub async fn stop(mut self) -> Result<(), OperationError> {
         let pid = self.child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
         if let Some(pid) = pid {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = kill_process(pid, Signal::TERM);
         }
         if tokio::time::timeout(STOP_MAX, self.child.wait()).await.is_err() {
-            // Its servers end with it.
+            // The database servers exit with their parent.
             self.child.kill().await.map_err(|error| {
-                OperationError::failed("sandbox", format!("the cluster does not stop: {error}"))
+                OperationError::failed(
+                    "sandbox",
+                    format!("cannot stop the temporary cluster: {error}"),
+                )
             })?;
         }
         remove(&self.dir)
     }
 }
 
-/// Waits until the cluster takes statements.
+/// Waits until the cluster accepts statements.
 async fn ready(
     dir: &Path,
     log: &Path,
@@ -244,10 +250,10 @@ async fn ready(
         let ended = child.try_wait().ok().flatten();
         if ended.is_some() || begun.elapsed() > patience {
             let said = fs::read_to_string(log).unwrap_or_default();
-            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("nothing");
-            let message = format!("a cluster to restore into does not start; it said: {last}");
+            let last = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("(none)");
+            let message = format!("the temporary cluster did not start; last log line: {last}");
             return Err(OperationError::failed("sandbox", message)
-                .hint("it runs beside the backup and needs room there, and a server's program"));
+                .hint("it needs disk space next to the backup and a database server binary"));
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }

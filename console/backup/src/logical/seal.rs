@@ -1,5 +1,5 @@
-//! Encryption of backups, in the format of `age`: anybody may write for a public key, who has its secret one reads.
-//! The machine that takes backups needs no secret.
+//! Backup encryption in the `age` format. Writing needs only public keys, so the host that takes
+//! backups holds no secret. Reading needs a matching secret key.
 
 use age::{
     Decryptor, Encryptor, Identity, Recipient,
@@ -14,16 +14,14 @@ use std::{
     path::Path,
 };
 
-/// Keys that one backup is written for.
 const RECIPIENTS_MAX: usize = 20;
-/// The largest file of secret keys.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// Public keys.
+/// Public keys to encrypt to.
 #[derive(Clone, Debug, Default)]
 pub struct Recipients(Vec<x25519::Recipient>);
 
-/// Secret keys.
+/// Secret keys to decrypt with.
 #[derive(Clone, Default)]
 pub struct Identities(Vec<x25519::Identity>);
 
@@ -34,35 +32,35 @@ impl fmt::Debug for Identities {
 }
 
 impl Recipients {
-    /// From texts like `age1...`.
+    /// Parses public keys of the form `age1...`.
     ///
     /// # Errors
-    /// One of them is no public key, or there are too many.
+    /// A key is invalid, or there are too many.
     pub fn parse(texts: &[String]) -> Result<Self, OperationError> {
         if texts.len() > RECIPIENTS_MAX {
-            let message = format!("a backup is encrypted for {RECIPIENTS_MAX} keys at most");
+            let message = format!("a backup can be encrypted to at most {RECIPIENTS_MAX} keys");
             return Err(OperationError::usage(message));
         }
         let key = |text: &String| {
             text.trim().parse::<x25519::Recipient>().map_err(|_| {
-                OperationError::usage(format!("{text:?} is no public key"))
-                    .hint("write it as age1...; shardline backup key makes one")
+                OperationError::usage(format!("invalid public key {text:?}"))
+                    .hint("use an age1... key; generate one with shardline backup key")
             })
         };
         texts.iter().map(key).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Whether nothing is encrypted.
+    /// Whether there are no keys, which disables encryption.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The keys as texts.
+    /// The keys in `age1...` form.
     pub fn texts(&self) -> Vec<String> {
         self.0.iter().map(ToString::to_string).collect()
     }
 
-    /// What is written from now on is encrypted, if there are keys.
+    /// Wraps `out` in an encrypting writer, or passes data through if there are no keys.
     pub fn seal<W: Write>(&self, out: W) -> io::Result<Sealed<W>> {
         if self.is_empty() {
             return Ok(Sealed::Open(out));
@@ -74,7 +72,7 @@ impl Recipients {
 }
 
 impl Identities {
-    /// A new one as the text of its file, and its public key.
+    /// Generates a key pair. Returns the content of the secret key file and the public key.
     pub fn generate() -> (String, String) {
         let identity = x25519::Identity::generate();
         let public = identity.to_public().to_string();
@@ -82,34 +80,33 @@ impl Identities {
         (format!("# public key: {public}\n{}\n", secret.expose_secret()), public)
     }
 
-    /// The keys in a file of this machine, as `age-keygen` and `shardline backup key` write it.
+    /// Reads a local key file, as written by `age-keygen` or `shardline backup key`.
     ///
     /// # Errors
-    /// It cannot be read, or has none.
+    /// The file is unreadable or contains no key.
     pub fn read(path: &Path) -> Result<Self, OperationError> {
         let wrong = |why: String| {
-            OperationError::usage(format!("{}: {why}", path.display())).hint(
-                "name a file with AGE-SECRET-KEY-... on the machine of the process that is asked",
-            )
+            OperationError::usage(format!("{}: {why}", path.display()))
+                .hint("use a file with AGE-SECRET-KEY-... on the host that handles the request")
         };
         let size = fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
         if size > FILE_BYTES_MAX {
-            return Err(wrong("it is too large for keys".to_owned()));
+            return Err(wrong("too large for a key file".to_owned()));
         }
         let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let keys = lines.filter(|line| !line.starts_with('#')).map(str::parse);
         let keys: Vec<x25519::Identity> =
             keys.collect::<Result<_, _>>().map_err(|why: &str| wrong(why.to_owned()))?;
-        if keys.is_empty() { Err(wrong("it has no key".to_owned())) } else { Ok(Self(keys)) }
+        if keys.is_empty() { Err(wrong("no key found".to_owned())) } else { Ok(Self(keys)) }
     }
 
-    /// Whether there are none.
+    /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Reads what was encrypted for one of them.
+    /// Wraps `from` in a reader that decrypts with any matching key.
     pub fn open<R: Read>(&self, from: R) -> io::Result<StreamReader<R>> {
         let keys = self.0.iter().map(|key| key as &dyn Identity);
         let opened = Decryptor::new(from).and_then(|decryptor| decryptor.decrypt(keys));
@@ -117,7 +114,7 @@ impl Identities {
     }
 }
 
-/// A writer that encrypts, or does not.
+/// A writer that optionally encrypts.
 pub enum Sealed<W: Write> {
     /// Not encrypted.
     Open(W),
@@ -126,7 +123,7 @@ pub enum Sealed<W: Write> {
 }
 
 impl<W: Write> Sealed<W> {
-    /// Ends the encryption.
+    /// Finishes encryption and returns the inner writer.
     pub(crate) fn finish(self) -> io::Result<W> {
         match self {
             Sealed::Open(out) => Ok(out),

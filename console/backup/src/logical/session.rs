@@ -1,4 +1,4 @@
-//! A session with a proxy that reads and writes whole tables: values come and go as they are stored.
+//! A proxy session for bulk reads and writes, which transfers values exactly as they are stored.
 
 use super::part::SETTINGS;
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
@@ -9,17 +9,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a proxy may take to let one in.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-/// How long a statement may take to answer, and a row to come.
+/// Timeout for a statement's response, and for each row.
 const ANSWER_MAX: Duration = Duration::from_secs(1_800);
-/// A statement that was rolled back is tried so often.
+/// Maximum attempts for a statement that is rolled back.
 const ATTEMPTS_MAX: u32 = 20;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
-/// A lock was waited for too long, or two transactions waited for each other: nothing has happened.
+/// Lock wait timeout and deadlock. The statement had no effect.
 const ROLLED_BACK: [u16; 2] = [1205, 1213];
 
-/// How a proxy is reached.
+/// Address and credentials for a proxy.
 #[derive(Clone)]
 pub struct Login {
     /// Host name or IP address.
@@ -43,10 +42,10 @@ pub(super) struct Session {
     connection: Conn,
 }
 
-/// Waits until all shards show one moment: what was under way before is decided then, and what was given up is undone.
+/// Waits until a consistent snapshot opens, which implies that earlier transactions are resolved.
 ///
 /// # Errors
-/// They do not within a time.
+/// No snapshot opens within `patience`.
 pub async fn settled(login: &Login, patience: Duration) -> Result<(), OperationError> {
     let begun = Instant::now();
     loop {
@@ -69,12 +68,12 @@ fn failed(sql: &str, reason: &str) -> OperationError {
 }
 
 fn silent() -> Error {
-    let text = format!("no answer within {} s", ANSWER_MAX.as_secs());
+    let text = format!("no response within {} s", ANSWER_MAX.as_secs());
     Error::Io(std::io::Error::new(std::io::ErrorKind::TimedOut, text).into())
 }
 
 impl Session {
-    /// Logs in.
+    /// Connects to the proxy and applies the backup session settings.
     pub(super) async fn open(login: &Login) -> Result<Self, OperationError> {
         let options = OptsBuilder::default()
             .ip_or_hostname(login.host.clone())
@@ -84,15 +83,15 @@ impl Session {
             .prefer_socket(false)
             .stmt_cache_size(0);
         let refused = |reason: String| {
-            OperationError::unavailable("proxy", format!("no session at {login:?}: {reason}"))
+            OperationError::unavailable("proxy", format!("cannot connect to {login:?}: {reason}"))
         };
         let login = tokio::time::timeout(LOGIN_MAX, Conn::new(options)).await;
         let connection = login
-            .map_err(|_| refused(format!("no answer within {} s", LOGIN_MAX.as_secs())))?
+            .map_err(|_| refused(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| refused(chain(&error)))?;
         let mut session = Self { connection };
         session.run(SETTINGS).await?;
-        // Rows keep the numbers that they have.
+        // Restored rows keep their AUTO_INCREMENT values.
         session.run("SET shardline_allow_explicit_ids = 1").await?;
         Ok(session)
     }
@@ -107,7 +106,7 @@ impl Session {
         self.tried(sql).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
-    /// The same; false when a lock was waited for in vain.
+    /// Runs a statement. Returns false on a lock wait timeout or deadlock.
     pub(super) async fn run_unless_locked(&mut self, sql: &str) -> Result<bool, OperationError> {
         match self.tried(sql).await {
             Ok(()) => Ok(true),
@@ -116,7 +115,7 @@ impl Session {
         }
     }
 
-    /// Runs a statement outside transactions until others are not in its way.
+    /// Runs an autocommit statement, retrying on lock wait timeouts and deadlocks.
     pub(super) async fn insist(&mut self, sql: &str) -> Result<(), OperationError> {
         for attempt in 1..=ATTEMPTS_MAX {
             if self.run_unless_locked(sql).await? {
@@ -124,10 +123,10 @@ impl Session {
             }
             tokio::time::sleep(ATTEMPT_PAUSE * attempt).await;
         }
-        Err(failed(sql, &format!("others were in the way {ATTEMPTS_MAX} times")))
+        Err(failed(sql, &format!("lock wait timeout or deadlock in all {ATTEMPTS_MAX} attempts")))
     }
 
-    /// Gives each row of an answer to `each`, as it comes.
+    /// Streams the rows of a query to `each`.
     pub(super) async fn each(
         &mut self,
         sql: &str,
@@ -145,7 +144,7 @@ impl Session {
         }
     }
 
-    /// The rows of a short answer as texts; NULL is the empty one.
+    /// Collects a small result set as strings. NULL becomes the empty string.
     pub(super) async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, OperationError> {
         let mut all = Vec::new();
         self.each(sql, |row| {
@@ -157,18 +156,18 @@ impl Session {
         Ok(all)
     }
 
-    /// Ends it.
+    /// Closes the session.
     pub(super) async fn close(self) {
-        // The proxy sees that it is gone, too.
+        // The proxy detects the disconnect even if this fails.
         let _ = self.connection.disconnect().await;
     }
 }
 
-/// A value of an answer to a text; None is NULL.
+/// The value in column `place` of a text-protocol row; `None` for NULL.
 pub(super) fn bytes(row: &Row, place: usize) -> Option<&[u8]> {
     match row.as_ref(place)? {
         Value::Bytes(bytes) => Some(bytes),
-        // Answers to texts have nothing else.
+        // The text protocol returns only bytes and NULL.
         Value::NULL
         | Value::Int(_)
         | Value::UInt(_)

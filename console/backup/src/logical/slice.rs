@@ -1,5 +1,5 @@
-//! Which rows one statement reads. Large tables are read in slices of their first key column, where that is a number:
-//! several sessions share a table, and no statement runs for long.
+//! Splits a large table into ranges of its first primary key column, if that is an integer, so that
+//! several sessions can share the table and no query runs for long.
 
 use super::{
     content::Content,
@@ -9,29 +9,28 @@ use super::{
 use shardline_admin::error::OperationError;
 use shardline_model::{catalog::Table, sql::quote_identifier};
 
-/// Bytes of a slice, by the servers' estimate.
+/// Target size of a slice, based on the servers' estimates.
 const SLICE_BYTES: u64 = 32 << 20;
-/// The most slices of a table.
 const SLICES_MAX: u64 = 4_096;
 
-/// How a table's rows are read and written.
+/// The SQL used to dump and load one table.
 #[derive(Clone, Debug)]
 pub(super) struct Reading {
-    /// In backquotes.
+    /// The qualified table name, in backticks.
     pub(super) name: String,
-    /// The columns that are written.
+    /// Names of the non-generated columns.
     pub(super) columns: Vec<String>,
     forms: Vec<Form>,
     selected: String,
-    /// The first column of the primary key, where it is a whole number.
+    /// The first primary key column, if it is an integer.
     key: Option<String>,
 }
 
-/// Keys from the first bound on, up to the second, which is not in it. None has no end.
+/// A half-open key range. `None` means unbounded.
 pub(super) type Slice = (Option<i128>, Option<i128>);
 
 impl Reading {
-    /// Of a table.
+    /// Derives the SQL from a table's definition.
     pub(super) fn of(table: &Table) -> Self {
         let written: Vec<_> = table.columns.iter().filter(|column| !column.generated).collect();
         let forms: Vec<Form> = written.iter().map(|column| Form::of(&column.column_type)).collect();
@@ -54,13 +53,13 @@ impl Reading {
         }
     }
 
-    /// The start of a statement that writes rows.
+    /// The INSERT prefix, up to `VALUES`.
     pub(super) fn insert(&self) -> String {
         let columns: Vec<String> = self.columns.iter().map(|name| quote_identifier(name)).collect();
         format!("INSERT INTO {} ({}) VALUES", self.name, columns.join(", "))
     }
 
-    /// The slices of the table, which has about so many bytes.
+    /// Splits the table into slices, given its estimated size in `bytes`.
     pub(super) async fn slices(
         &self,
         session: &mut Session,
@@ -79,7 +78,7 @@ impl Reading {
         })
     }
 
-    /// Gives each row of a slice to `each`, as it is written.
+    /// Streams the rows of a slice to `each`, in the backup's text encoding.
     pub(super) async fn rows(
         &self,
         session: &mut Session,
@@ -109,7 +108,7 @@ impl Reading {
             .await
     }
 
-    /// What a slice holds.
+    /// Computes the row count and checksum of a slice.
     pub(super) async fn content(
         &self,
         session: &mut Session,
@@ -125,7 +124,7 @@ impl Reading {
     }
 }
 
-/// So many parts of about the same width. The outer ones have no end: every key is in exactly one.
+/// Splits a range into up to `count` even slices. The outer ones are unbounded, to cover all keys.
 fn cut(first: i128, last: i128, count: u64) -> Vec<Slice> {
     let width = (last - first) / i128::from(count.max(1)) + 1;
     let mut bounds = Vec::new();

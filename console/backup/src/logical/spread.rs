@@ -1,5 +1,5 @@
-//! Where a row of a backup will be, so that rows of one shard go there in one statement. The proxy decides by itself
-//! where they go: what is wrong here costs time and nothing else. Pure.
+//! Predicts the shard of each restored row, so that rows can be batched per shard. The proxy does
+//! the actual routing, so a wrong prediction only costs time. No I/O.
 
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, Table},
@@ -9,16 +9,16 @@ use shardline_model::{
 use shardline_router::clause::literal_value;
 use std::sync::Arc;
 
-/// What tells the owner of a table's rows.
+/// Maps the rows of one table to their shards.
 pub(super) struct Spread {
-    /// Places of the shard key's columns in a row.
+    /// Positions of the shard key columns in a row.
     places: Vec<usize>,
     types: Vec<KeyType>,
     group: Arc<ColocationGroup>,
 }
 
 impl Spread {
-    /// Of a table whose rows have these columns; None for one that is not sharded.
+    /// Builds the mapping for rows with `columns`; `None` if the table is not sharded.
     pub(super) fn of(catalog: &Catalog, table: &Table, columns: &[String]) -> Option<Self> {
         let place = |name: &str| columns.iter().position(|one| one.eq_ignore_ascii_case(name));
         let places = table.key_column_names().into_iter().map(place).collect::<Option<_>>()?;
@@ -26,7 +26,7 @@ impl Spread {
         Some(Self { places, types: table.key_types().ok()?, group })
     }
 
-    /// The owner of a row; None when its text does not tell.
+    /// The shard that owns `row`; `None` if it cannot be determined from the text.
     pub(super) fn owner(&self, row: &[u8]) -> Option<ShardId> {
         let values = values(row);
         let part = |(place, kind): (&usize, &KeyType)| {
@@ -38,7 +38,7 @@ impl Spread {
     }
 }
 
-/// The literals of a row, as [`super::value`] writes them.
+/// Splits an encoded row into its literals.
 fn values(row: &[u8]) -> Vec<&[u8]> {
     let inside = row.strip_prefix(b"(").and_then(|row| row.strip_suffix(b")")).unwrap_or_default();
     let (mut values, mut start, mut quoted, mut escaped) = (Vec::new(), 0, false, false);

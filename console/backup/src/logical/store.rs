@@ -1,5 +1,5 @@
-//! Where backups are: a folder or a bucket, with one folder for each. What is not whole is none: in a folder it has
-//! another name, in a bucket it has no manifest, so that an attempt that was broken off never looks like a backup.
+//! Backup storage: a directory or a bucket, with one subdirectory per backup. An interrupted backup
+//! never looks complete: on disk it has a draft name, and in a bucket it has no manifest.
 
 use super::{
     bucket::{Bucket, SCHEME},
@@ -16,20 +16,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What a backup says of itself.
 const MANIFEST: &str = "manifest.json";
-/// The hash of that.
+/// File name of the manifest's checksum.
 const SEAL: &str = "manifest.sha256";
-/// The largest manifest that is read.
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
-/// Bytes of a file that are written at once.
 const BUFFER_BYTES: usize = 1 << 18;
 
-/// A place with backups.
+/// A location that holds backups.
 #[derive(Clone, Debug)]
 pub struct Store {
     place: Place,
-    /// A folder of this machine, for clusters that are made of backups for a while.
+    /// Local directory for the temporary clusters of test restores.
     room: PathBuf,
 }
 
@@ -39,12 +36,12 @@ enum Place {
     Bucket(Bucket),
 }
 
-/// A file of a backup that is being written.
+/// A backup file open for writing.
 pub trait Output: Write + Send {
-    /// Ends it; it is there for good then.
+    /// Closes the file and makes it durable.
     ///
     /// # Errors
-    /// The disk's, or the storage's.
+    /// A disk or object storage error occurs.
     fn keep(self: Box<Self>) -> io::Result<()>;
 }
 
@@ -54,37 +51,38 @@ impl Output for BufWriter<File> {
     }
 }
 
-/// A backup that is being written. Dropped before its end, it leaves nothing.
+/// A backup being written. Dropping it before it is finished removes its files.
 #[derive(Debug)]
 pub struct Draft {
     place: Place,
     id: String,
-    /// Whom its rows are encrypted for.
+    /// Public keys that the rows are encrypted to.
     pub recipients: Recipients,
     finished: bool,
 }
 
-/// A whole backup.
+/// A complete, stored backup.
 #[derive(Debug)]
 pub struct Kept {
     place: Place,
     room: PathBuf,
-    /// What it says of itself.
+    /// The backup's manifest.
     pub manifest: Manifest,
-    /// What its rows are read with, where they are encrypted.
+    /// Secret keys for reading an encrypted backup.
     pub identities: Identities,
 }
 
-/// Refuses a path that would depend on where the process was started.
+/// Rejects relative paths, which would depend on the working directory.
 pub(crate) fn check_absolute(root: &Path) -> Result<(), OperationError> {
     if root.is_absolute() {
         return Ok(());
     }
-    let message = format!("{} is no absolute path", root.display());
-    Err(OperationError::usage(message).hint("it is one of the server's machine"))
+    let message = format!("{} is not an absolute path", root.display());
+    Err(OperationError::usage(message)
+        .hint("the path is resolved on the host that handles the request"))
 }
 
-/// What the disk said.
+/// Wraps an I/O error with the action and path that failed.
 pub(crate) fn failed(action: &str, path: &Path, error: &io::Error) -> OperationError {
     OperationError::failed("files", format!("cannot {action} {}: {error}", path.display()))
 }
@@ -100,14 +98,14 @@ fn read_small(path: &Path) -> Result<Vec<u8>, OperationError> {
     read.map_err(|error| failed("read", path, &error)).map(|_| bytes)
 }
 
-/// Makes a file for its owner alone.
+/// Creates a new file with owner-only permissions.
 fn create(path: &Path) -> Result<File, OperationError> {
     let made = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     made.map_err(|error| failed("create", path, &error))
 }
 
 impl Place {
-    /// A small file of a backup; None when there is none.
+    /// Reads a small file of a backup; `None` if it does not exist.
     async fn read(&self, id: &str, name: &str) -> Result<Option<Vec<u8>>, OperationError> {
         match self {
             Place::Bucket(bucket) => bucket.read(id, name, MANIFEST_BYTES_MAX).await,
@@ -127,11 +125,10 @@ impl Place {
 }
 
 impl Store {
-    /// The place of a name: a folder, which need not be there yet, or `s3://BUCKET/PREFIX`.
+    /// Opens a location: a directory, which need not exist yet, or `s3://BUCKET/PREFIX`.
     ///
     /// # Errors
-    /// The path is not absolute: it would depend on where the process was started. Or nothing says how the
-    /// storage is reached.
+    /// The path is relative, or object storage is not configured.
     pub fn at(place: &str, room: PathBuf) -> Result<Self, OperationError> {
         if place.starts_with(SCHEME) {
             return Ok(Self { place: Place::Bucket(Bucket::at(place)?), room });
@@ -141,17 +138,17 @@ impl Store {
         Ok(Self { room: root.clone(), place: Place::Folder(root) })
     }
 
-    /// As it was named.
+    /// The location as a path or URL.
     pub fn text(&self) -> String {
         self.place.text()
     }
 
-    /// A folder of this machine with room for a cluster.
+    /// Local directory for temporary clusters.
     pub fn room(&self) -> &Path {
         &self.room
     }
 
-    /// Whether this machine alone has what is there; None for storage that all reach.
+    /// The local directory; `None` for object storage, which all hosts can reach.
     pub fn folder(&self) -> Option<&Path> {
         match &self.place {
             Place::Folder(root) => Some(root),
@@ -159,17 +156,17 @@ impl Store {
         }
     }
 
-    /// Begins a backup of this name.
+    /// Starts writing the backup `id`.
     ///
     /// # Errors
-    /// There is one already, or the place cannot be written.
+    /// It already exists, or the location is not writable.
     pub async fn begin(&self, id: &str, recipients: Recipients) -> Result<Draft, OperationError> {
         let is_there = match &self.place {
             Place::Folder(root) => root.join(id).exists(),
             bucket @ Place::Bucket(_) => bucket.read(id, MANIFEST).await?.is_some(),
         };
         if is_there {
-            let message = format!("{}/{id} is there already", self.text());
+            let message = format!("{}/{id} already exists", self.text());
             return Err(OperationError::precondition("exists", message));
         }
         if let Place::Folder(root) = &self.place {
@@ -186,21 +183,22 @@ impl Store {
     /// Opens a backup.
     ///
     /// # Errors
-    /// There is none of this name, or its manifest is not what was written.
+    /// It does not exist, or its manifest is corrupt.
     pub async fn open(&self, id: &str) -> Result<Kept, OperationError> {
         let place = format!("{}/{id}", self.text());
         let Some(text) = self.place.read(id, MANIFEST).await? else {
-            return Err(OperationError::not_found("backup in", place)
-                .hint("backups are read where they are: ask the process on that machine"));
+            return Err(OperationError::not_found("backup in", place).hint(
+                "send the request to the Shardline process on the host that stores the backup",
+            ));
         };
         shardline_admin::format::check(format_args!("the backup {place}"), &text, FORMAT)?;
         let damaged = |why: String| {
-            let message = format!("{place}/{MANIFEST} is damaged: {why}");
-            OperationError::precondition("damaged", message).hint("take another backup")
+            let message = format!("{place}/{MANIFEST} is corrupt: {why}");
+            OperationError::precondition("damaged", message).hint("use another backup")
         };
         let seal = self.place.read(id, SEAL).await?.unwrap_or_default();
         if seal.trim_ascii() != digits(&Sha256::digest(&text)).as_bytes() {
-            return Err(damaged("its bytes are not those that were written".to_owned()));
+            return Err(damaged("checksum mismatch".to_owned()));
         }
         let manifest: Manifest =
             serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
@@ -208,17 +206,17 @@ impl Store {
         Ok(Kept { place, room, manifest, identities: Identities::default() })
     }
 
-    /// Removes a backup, or what is left of an attempt; true when something was there.
+    /// Removes a complete or partial backup. Returns whether anything existed.
     ///
     /// # Errors
-    /// The place cannot be written.
+    /// The location is not writable.
     pub async fn remove(&self, id: &str) -> Result<bool, OperationError> {
         let root = match &self.place {
             Place::Folder(root) => root,
             Place::Bucket(bucket) => return bucket.remove(id, MANIFEST).await,
         };
         let (draft, kept) = (root.join(draft_name(id)), root.join(id));
-        // From here on it is none, also when the removal is broken off.
+        // Rename first, so an interrupted removal does not leave what looks like a backup.
         let renamed =
             if kept.join(MANIFEST).is_file() { fs::rename(&kept, &draft) } else { Ok(()) };
         renamed.map_err(|error| failed("rename", &kept, &error))?;
@@ -231,10 +229,10 @@ impl Store {
 }
 
 impl Draft {
-    /// Makes a file in it.
+    /// Creates a file in the backup.
     ///
     /// # Errors
-    /// The disk's.
+    /// An I/O error occurs.
     pub fn create(&self, name: &str) -> Result<Box<dyn Output>, OperationError> {
         match &self.place {
             Place::Bucket(bucket) => Ok(Box::new(bucket.create(&self.id, name))),
@@ -245,10 +243,10 @@ impl Draft {
         }
     }
 
-    /// Makes it a backup.
+    /// Writes the manifest and publishes the backup.
     ///
     /// # Errors
-    /// The place cannot be written.
+    /// The location is not writable.
     pub async fn finish(mut self, manifest: &Manifest) -> Result<(), OperationError> {
         let text = serde_json::to_vec_pretty(manifest)
             .map_err(|error| OperationError::failed("manifest", error.to_string()))?;
@@ -276,7 +274,7 @@ impl Draft {
         sync(&draft)
             .and_then(|()| fs::rename(&draft, &kept))
             .and_then(|()| sync(root))
-            .map_err(|error| failed("keep", &kept, &error))
+            .map_err(|error| failed("finalize", &kept, &error))
     }
 }
 
@@ -290,7 +288,7 @@ impl Drop for Draft {
             Place::Folder(root) => {
                 let path = root.join(draft_name(&self.id));
                 if let Err(error) = fs::remove_dir_all(&path) {
-                    tracing::warn!(path = %path.display(), %error, "a broken backup is left");
+                    tracing::warn!(path = %path.display(), %error, "cannot remove incomplete backup");
                 }
             }
         }
@@ -307,19 +305,19 @@ impl Kept {
         }
     }
 
-    /// Reads the rows of one of its files.
+    /// Opens one of the backup's data files.
     ///
     /// # Errors
-    /// The place's, or it is encrypted and no key fits.
+    /// A storage error occurs, or the file is encrypted and no key matches.
     pub fn read(&self, part: &PartEntry) -> io::Result<PartReader> {
         let keys = self.is_sealed().then_some(&self.identities);
         PartReader::new(self.bytes(part)?, keys)
     }
 
-    /// Compares one of its files with what was written: every row, or every byte where there is no key.
+    /// Verifies a file's checksums. Row checksums are skipped if it is encrypted and has no key.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The file is corrupt or unreadable.
     pub fn check(&self, part: &PartEntry) -> io::Result<()> {
         match self.is_readable() {
             true => self.read(part)?.finish(part),
@@ -331,17 +329,17 @@ impl Kept {
         !self.manifest.recipients.is_empty()
     }
 
-    /// Whether its rows can be read: they are not encrypted, or there are keys.
+    /// Whether the rows can be read: the backup is unencrypted, or secret keys are set.
     pub fn is_readable(&self) -> bool {
         !self.is_sealed() || !self.identities.is_empty()
     }
 
-    /// Where it is.
+    /// The backup's path or URL.
     pub fn text(&self) -> String {
         format!("{}/{}", self.place.text(), self.manifest.id)
     }
 
-    /// A folder of this machine with room for a cluster.
+    /// Local directory for temporary clusters.
     pub fn room(&self) -> &Path {
         &self.room
     }

@@ -1,4 +1,4 @@
-//! Takes a backup: several sessions that see one moment read all tables, slice by slice, into files.
+//! Takes a backup: sessions that share one consistent snapshot dump all tables, slice by slice.
 
 use super::{
     configuration,
@@ -30,32 +30,31 @@ use std::{
     },
 };
 
-/// A file ends with the row that reaches so many bytes of text: files are what a restore shares out.
+/// Target uncompressed size of a data file. Files are the unit of parallelism in a restore.
 const PART_BYTES: u64 = 64 << 20;
 
-/// What is to be backed up, and where to.
+/// Parameters of a backup.
 pub struct Wanted {
-    /// The backup's name.
+    /// Backup id.
     pub id: String,
-    /// Where it goes.
+    /// The destination.
     pub store: Store,
-    /// The proxy that reads.
+    /// Login for the proxy to read through.
     pub login: Login,
-    /// The catalog.
+    /// Client of the metadata service.
     pub meta: Arc<MetaClient>,
-    /// These databases; all when there are none.
+    /// Databases to back up; empty means all.
     pub databases: Vec<String>,
-    /// Sessions that read at a time.
+    /// Number of parallel sessions.
     pub workers: usize,
-    /// What the servers have besides tables.
+    /// Views and stored programs.
     pub definitions: Vec<DefinitionEntry>,
-    /// Public keys that its rows are encrypted for.
+    /// Public keys to encrypt the rows to.
     pub recipients: Recipients,
-    /// When that was, in seconds since 1970, where it is not now.
+    /// Snapshot time to record, in Unix seconds; `None` means the actual time.
     pub moment_unix_s: Option<u64>,
 }
 
-/// What the workers share.
 struct Work {
     draft: Draft,
     tables: Vec<Reading>,
@@ -65,13 +64,13 @@ struct Work {
     progress: Arc<Progress>,
 }
 
-/// Takes a backup, or leaves nothing.
+/// Takes a backup. A failed backup leaves no files.
 ///
 /// # Errors
-/// A database is not there, a shard or the disk fails, or a schema changes meanwhile.
+/// A database does not exist, a shard or the disk fails, or the schema changes concurrently.
 pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest, OperationError> {
     let draft = wanted.store.begin(&wanted.id, wanted.recipients.clone()).await?;
-    progress.begin("waits for one moment of all shards", 0);
+    progress.begin("opening a consistent snapshot", 0);
     let workers = wanted.workers.clamp(1, WORKERS_MAX);
     let crew = Crew::start("backup", workers)?;
     let moment = Moment::open(&crew, &wanted.login, &wanted.meta, workers).await?;
@@ -79,7 +78,7 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
     let unix_s = wanted.moment_unix_s.unwrap_or(unix_s);
     let mut manifest = described(wanted, &catalog, unix_s)?;
     let tables: Vec<Arc<Table>> = tables_of(&catalog, &manifest);
-    progress.begin("reads definitions", 0);
+    progress.begin("reading schema", 0);
     let Some(first) = sessions.pop() else {
         return Err(OperationError::failed("sessions", "no session was opened"));
     };
@@ -101,7 +100,7 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
     let planned = crew.run(plan(first, manifest, readings)).await?;
     let Planned { session, mut manifest, tables, slices, rows } = planned;
     sessions.push(session);
-    progress.begin("reads tables", rows);
+    progress.begin("reading tables", rows);
     let work = Arc::new(Work {
         draft,
         tables,
@@ -113,7 +112,7 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
     let all = sessions.into_iter().map(|session| work.clone().run(session));
     crew.all(all).await?;
     let Some(Work { draft, parts, .. }) = Arc::into_inner(work) else {
-        return Err(OperationError::failed("broken", "a worker has not ended"));
+        return Err(OperationError::failed("broken", "a backup worker is still running"));
     };
     let mut parts = parts.into_inner();
     parts.sort_by(|one, other| one.1.file.cmp(&other.1.file));
@@ -121,8 +120,8 @@ pub async fn take(wanted: &Wanted, progress: &Arc<Progress>) -> Result<Manifest,
         manifest.tables[table].content.join(part.content);
         manifest.tables[table].parts.push(part);
     }
-    progress.begin("keeps the backup", 0);
-    // What comes out of an archive is in a cluster that was made for it: its accounts are nobody's.
+    progress.begin("finalizing backup", 0);
+    // A backup made from an archive reads a temporary cluster, whose accounts are meaningless.
     let is_whole = wanted.databases.is_empty() && wanted.moment_unix_s.is_none();
     let items = if is_whole { configuration::items(&catalog) } else { Vec::new() };
     crew.run(async move {
@@ -148,7 +147,7 @@ fn described(wanted: &Wanted, catalog: &Catalog, unix_s: u64) -> Result<Manifest
         clause: rule.clause.clone(),
     };
     Ok(Manifest {
-        // What is not encrypted can be read by older programs.
+        // Use version 1 when unencrypted, so that older releases can read the backup.
         format: if wanted.recipients.is_empty() { 1 } else { FORMAT },
         id: wanted.id.clone(),
         cluster: catalog.cluster.clone(),
@@ -180,7 +179,7 @@ fn with_definer(entry: &DefinitionEntry, catalog: &Catalog) -> DefinitionEntry {
     DefinitionEntry { create, ..entry.clone() }
 }
 
-/// The tables with rows of their own, in the order in which they were made.
+/// The tables to dump, in creation order. Excludes views and global index tables.
 fn tables_of(catalog: &Catalog, manifest: &Manifest) -> Vec<Arc<Table>> {
     let chosen = |table: &&Arc<Table>| {
         let database = manifest.databases.iter().any(|one| one.name == table.database);
@@ -200,7 +199,7 @@ fn global_indexes(catalog: &Catalog, table: &Table) -> Vec<GlobalIndexEntry> {
     catalog.global_indexes_of(table.id).map(entry).collect()
 }
 
-/// The number that no row of the backup has yet, nor one that was deleted before.
+/// The next AUTO_INCREMENT value, above that of every existing or deleted row.
 async fn next_id(meta: &MetaClient, table: &Table) -> Result<u64, OperationError> {
     let asked = meta.reserve(table.id, 0, None).await;
     let asked = asked
@@ -208,7 +207,7 @@ async fn next_id(meta: &MetaClient, table: &Table) -> Result<u64, OperationError
     Ok(asked.start)
 }
 
-/// What is to be read.
+/// The tables and slices to dump.
 struct Planned {
     session: Session,
     manifest: Manifest,
@@ -217,21 +216,21 @@ struct Planned {
     rows: u64,
 }
 
-/// Asks for definitions and sizes, and cuts large tables. The largest come first.
+/// Reads the schema and table sizes, and splits large tables. Orders slices largest first.
 async fn plan(
     mut session: Session,
     mut manifest: Manifest,
     tables: Vec<Reading>,
 ) -> Result<Planned, OperationError> {
     let mut sizes = BTreeMap::new();
-    let missing = || OperationError::failed("definition", "a definition has no text");
+    let missing = || OperationError::failed("definition", "SHOW CREATE returned no definition");
     for database in &mut manifest.databases {
         let name = quote_identifier(&database.name);
         let shown = session.texts(&format!("SHOW CREATE DATABASE {name}")).await?;
         let text = shown.into_iter().next().and_then(|row| row.into_iter().nth(1));
         database.create = text.ok_or_else(missing)?;
         for row in session.texts(&format!("SHOW TABLE STATUS FROM {name}")).await? {
-            // Name, engine, version, format, rows, mean length, length of the data.
+            // Columns: Name, Engine, Version, Row_format, Rows, Avg_row_length, Data_length.
             let number = |place: usize| row.get(place).and_then(|text| text.parse::<u64>().ok());
             let size = (number(4).unwrap_or(0), number(6).unwrap_or(0));
             let table = row.first().cloned().unwrap_or_default();
@@ -256,7 +255,7 @@ async fn plan(
 }
 
 impl Work {
-    /// Reads slices until there are no more.
+    /// Worker loop: dumps slices until none are left.
     async fn run(self: Arc<Self>, mut session: Session) -> Result<(), OperationError> {
         let read = self.read(&mut session).await;
         if read.is_err() {
@@ -320,5 +319,5 @@ impl Work {
 
 fn disk(error: &std::io::Error) -> OperationError {
     OperationError::failed("disk", format!("cannot write the backup: {error}"))
-        .hint("look for room on the disk, or name another folder with --to")
+        .hint("check free disk space, or choose another directory with --to")
 }

@@ -1,26 +1,26 @@
-//! Rows as text: what is selected of a column so that nothing is lost, and the literal that gives the value again. A
-//! row is one line whatever it holds, and says the same on every server. Pure.
+//! Lossless text encoding of rows: the expression that selects each column and the literal that
+//! restores it. A row is always one line, and is encoded identically on every server. No I/O.
 
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Column, sql::quote_identifier};
 
-/// How a column's values are written.
+/// The encoding of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Digits as they are.
+    /// An integer or DECIMAL, written verbatim.
     Number,
-    /// A floating-point number: with an exponent, so that it is none of DECIMAL.
+    /// A floating-point number, written with an exponent so that it is not parsed as DECIMAL.
     Real,
-    /// By its number: bits, and members of ENUM and SET.
+    /// A BIT, ENUM or SET value, written as its number.
     Code,
-    /// In quotes.
+    /// A quoted string.
     Text,
-    /// As hexadecimal digits.
+    /// A hexadecimal literal.
     Bytes,
 }
 
 impl Form {
-    /// Of a column's type, as the catalog has it.
+    /// Chooses the encoding for a column type from the catalog.
     pub fn of(column_type: &str) -> Self {
         let word = column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();
         match word.unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -31,23 +31,23 @@ impl Form {
             | "geometry" | "point" | "linestring" | "polygon" | "multipoint"
             | "multilinestring" | "multipolygon" | "geometrycollection" | "geomcollection"
             | "vector" => Form::Bytes,
-            // Texts, dates, times, years, JSON, UUIDs, addresses.
+            // Strings, dates, times, years, JSON, UUIDs and IP addresses.
             _ => Form::Text,
         }
     }
 
-    /// What is selected of a column.
+    /// The SELECT expression for `column`.
     pub fn selected(self, column: &Column) -> String {
         let name = quote_identifier(&column.name);
         match self {
-            // The text of a float is rounded; that of a product is not.
+            // The server rounds a FLOAT column when printing it, but not a product.
             Form::Real => format!("{name} * 1e0"),
             Form::Code => format!("CAST({name} AS UNSIGNED)"),
             Form::Number | Form::Text | Form::Bytes => name,
         }
     }
 
-    /// Appends the literal of a selected value; None is NULL.
+    /// Appends the literal for a selected value; `None` is NULL.
     pub fn push(self, out: &mut Vec<u8>, value: Option<&[u8]>) {
         let Some(value) = value else {
             out.extend_from_slice(b"NULL");
@@ -71,8 +71,8 @@ impl Form {
     }
 }
 
-/// A text in UTF-8, in which no byte of a longer character looks like a quote. Line ends are written as `\n`: a row
-/// is one line.
+/// Appends a quoted string. Bytewise escaping is safe because no byte of a multibyte UTF-8
+/// character looks like a quote. Newlines are escaped to keep the row on one line.
 fn push_text(out: &mut Vec<u8>, value: &[u8]) {
     out.push(b'\'');
     for byte in value {

@@ -1,4 +1,4 @@
-//! Random catalogs: what is exported wants nothing, and what is wanted is there afterwards.
+//! Property tests on random catalogs: an export plans no steps, and applying a file converges.
 
 use super::{tests::server, *};
 use crate::{
@@ -14,7 +14,7 @@ use shardline_model::{
     roles::{Admission, Membership, Requirement},
 };
 
-/// Names as servers allow them.
+/// Generates names with unusual characters that servers allow.
 fn name() -> impl Strategy<Value = String> {
     "[a-zA-Z0-9_ .`'\"$#:{}\\\\éß中*-]{0,8}[a-z0-9é中]"
 }
@@ -126,7 +126,7 @@ fn shared() -> impl Strategy<Value = SharedSettings> {
     )
 }
 
-/// A catalog with whatever a configuration can say.
+/// Generates a catalog that uses everything `cluster.yaml` can express.
 fn catalog() -> impl Strategy<Value = Catalog> {
     let rules = vec((name(), name(), table()), 0..8);
     let policy = proptest::sample::select(vec![
@@ -185,7 +185,7 @@ fn catalog() -> impl Strategy<Value = Catalog> {
             }));
             changes.extend(shared.change(&catalog));
             for change in &changes {
-                // Two databases may have one name.
+                // Generated database names may collide.
                 let _ = catalog.apply(change);
             }
             catalog
@@ -197,7 +197,7 @@ fn wanted(text: &str) -> ClusterFile {
     parse(text, |_| None).unwrap_or_else(|fault| panic!("{fault:?}\n{text}"))
 }
 
-/// Makes what is only in the catalog.
+/// Applies the changes that affect only the catalog.
 fn settle(catalog: &mut Catalog, wish: &Wish<'_>) {
     let mut changes = vec![Change::SetRules(rules(catalog, wish).expect("rules"))];
     changes.extend(shared_change(catalog, wish));

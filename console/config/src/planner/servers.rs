@@ -1,5 +1,5 @@
-//! Shards and their servers. A shard that is missing is added, which copies definitions and broadcast tables; rows
-//! go to it, and away from one that is too many, only when somebody says so.
+//! Plans changes to shards and their servers. Adding a shard copies the schema and broadcast
+//! tables; moving rows onto a new shard or off a surplus one requires an explicit request.
 
 use super::Wish;
 use crate::{
@@ -15,10 +15,9 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// What is said of moves that have a job.
-const BY_JOB: &str = "until its job is finished: shardline rebalance rollback";
+/// Reversibility note for steps that run as a job.
+const BY_JOB: &str = "reversible until the job is finished: shardline rebalance rollback";
 
-/// The steps for all shards.
 pub(super) fn plan(
     catalog: &Catalog,
     wish: &Wish<'_>,
@@ -38,7 +37,7 @@ pub(super) fn plan(
     Ok(())
 }
 
-/// A number of shards on servers of this machine; how many are added.
+/// Plans for a given count of local shards. Returns the number of shards added.
 fn counted(catalog: &Catalog, count: u32, local: bool, steps: &mut Vec<Step>) -> usize {
     let (has, wanted) = (catalog.shards_for_rows(), count as usize);
     let free = (1..).map(|number| format!("s{number}"));
@@ -58,23 +57,23 @@ fn counted(catalog: &Catalog, count: u32, local: bool, steps: &mut Vec<Step>) ->
 }
 
 fn back(name: &str) -> String {
-    format!("until it has rows: shardline shard remove {name}")
+    format!("reversible until it has rows: shardline shard remove {name}")
 }
 
-/// A shard that goes: first its rows, then the shard.
+/// Returns the next step for a surplus shard: drain it if it is still in use, else remove it.
 fn surplus_shard(catalog: &Catalog, shard: &Shard) -> Step {
     let (name, before) = (&shard.name, Some(address(&shard.primary)));
     let step = Step::new(Kind::Shard, name, before, None);
     match catalog.check(&Change::RemoveShard { id: shard.id }) {
         Ok(()) => {
             let command = format!("shardline shard remove {name}");
-            step.by(By::Hand, command, "by adding it again")
+            step.by(By::Hand, command, "reversible by adding the shard again")
         }
         Err(_) => step.by(By::Move, format!("shardline shard drain {name}"), BY_JOB),
     }
 }
 
-/// Shards by name; how many are added.
+/// Plans for shards declared by name. Returns the number added, excluding compute nodes.
 fn named(
     catalog: &Catalog,
     wanted: &BTreeMap<String, ShardSpec>,
@@ -91,11 +90,11 @@ fn named(
                 };
                 let step = Step::new(Kind::Shard, name, word(!spec.compute), word(spec.compute));
                 let command = match spec.compute {
-                    // Then it is removed, and added with --compute.
+                    // After draining, the operator removes the shard and adds it with `--compute`.
                     true => format!("shardline shard drain {name}"),
                     false => format!("shardline shard drain {name} --undo"),
                 };
-                steps.push(step.by(By::Hand, command, "any time"));
+                steps.push(step.by(By::Hand, command, "reversible at any time"));
             }
             continue;
         }
@@ -112,7 +111,7 @@ fn named(
     Ok(added)
 }
 
-/// The servers of a shard that is there.
+/// Plans changes to the primary and replicas of an existing shard.
 fn members(
     shard: &Shard,
     spec: &ShardSpec,
@@ -128,20 +127,20 @@ fn members(
     for server in wanted.iter().chain([&wanted_primary]).filter(|server| !known(server)) {
         let step = Step::new(Kind::Replica, format!("{name} {server}"), None, Some(String::new()));
         let command = format!("shardline shard add-replica {name} --server {server}");
-        let back = format!("any time: shardline shard remove-replica {name} {server}");
+        let back = format!("reversible with shardline shard remove-replica {name} {server}");
         steps.push(step.by(By::Move, command, &back));
     }
     if wanted_primary != primary {
         let (before, after) = (Some(primary.clone()), Some(wanted_primary.clone()));
         let command = format!("shardline shard switchover {name} --to {wanted_primary}");
         let step = Step::new(Kind::Primary, name, before, after);
-        steps.push(step.by(By::Hand, command, "any time, by another switchover"));
+        steps.push(step.by(By::Hand, command, "reversible with another switchover"));
     }
     let is_wanted = |server: &String| *server == wanted_primary || wanted.contains(server);
     for server in replicas.iter().filter(|server| prune && !is_wanted(server)) {
         let step = Step::new(Kind::Replica, format!("{name} {server}"), Some(String::new()), None);
         let command = format!("shardline shard remove-replica {name} {server}");
-        steps.push(step.by(By::Hand, command, "by adding it again"));
+        steps.push(step.by(By::Hand, command, "reversible by adding the replica again"));
     }
     Ok(())
 }

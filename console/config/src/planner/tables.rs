@@ -1,5 +1,5 @@
-//! Tables that are there and are not spread as their rule says. A rule is for tables that come later, so these are
-//! steps of their own: they move rows.
+//! Plans the resharding of existing tables that do not match their rule. Rules apply only to tables
+//! created later, so existing tables need separate steps, which move rows.
 
 use super::full_name;
 use crate::step::{By, Kind, Step};
@@ -16,10 +16,8 @@ use shardline_router::{
 };
 use std::collections::HashMap;
 
-/// A rule with its clause read.
 type Rule<'a> = (&'a TableRule, ShardingClause);
 
-/// The steps for all tables.
 pub(super) fn plan(
     catalog: &Catalog,
     rules: &[TableRule],
@@ -29,7 +27,7 @@ pub(super) fn plan(
     let mut patterns: Vec<Rule<'_>> = Vec::new();
     for rule in rules {
         let clause = parse(&rule.clause).map_err(|refusal| {
-            format!("the rule of {}.{}: {}", rule.database, rule.table, refusal.reason)
+            format!("invalid rule for {}.{}: {}", rule.database, rule.table, refusal.reason)
         })?;
         match rule.database.contains('*') || rule.table.contains('*') {
             true => patterns.push((rule, clause)),
@@ -51,7 +49,7 @@ pub(super) fn plan(
     Ok(())
 }
 
-/// Whether a table has rows of its own that stay where they are.
+/// Returns whether a table is not a view, not a global index and not being resharded.
 fn is_at_rest(catalog: &Catalog, table: &Table) -> bool {
     !table.is_view()
         && !catalog.is_global_index(table.id)
@@ -70,12 +68,12 @@ fn step(catalog: &Catalog, table: &Table, rule: &TableRule) -> Step {
     Step::new(Kind::Table, name, Some(now), Some(rule.clause.clone())).by(
         By::Move,
         command,
-        "until its job is finished: shardline rebalance rollback",
+        "reversible until the job is finished: shardline rebalance rollback",
     )
 }
 
-/// Whether a table is spread as a clause says. Who owns which part does not count: a rule says how that begins,
-/// and rebalances change it.
+/// Returns whether a table is sharded as `clause` specifies. Unit ownership is ignored: a rule sets
+/// only the initial placement, and rebalancing changes it.
 fn follows(catalog: &Catalog, table: &Table, clause: &ShardingClause) -> bool {
     let method = |placement: &Placement| match placement {
         Placement::Hash(_) => "hash",

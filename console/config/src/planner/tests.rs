@@ -1,4 +1,4 @@
-//! Files against a catalog, and the steps as they are printed.
+//! Tests that plan files against a catalog and check the printed steps.
 
 use super::*;
 use crate::{export, parse};

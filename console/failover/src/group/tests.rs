@@ -1,4 +1,4 @@
-//! Single judgements, and what the journal is told of those that refuse.
+//! Tests of individual failover decisions, and of the journal entries for refusals.
 
 use super::*;
 
@@ -39,7 +39,7 @@ fn a_primary_without_room_is_replaced_though_it_answers() {
         commands.into_iter().any(|command| matches!(command, Command::BeginFailover(_)))
     };
     assert!((0..5).all(|turn| !step(turn * 200, false)));
-    // For a moment that may be.
+    // A briefly full disk is tolerated.
     assert!((5..12).all(|turn| !step(turn * 200, true)));
     assert!(step(3_000, true));
     assert!(!step(3_200, false), "there is room again");

@@ -1,68 +1,68 @@
-//! An alarm, and a silence: what is kept of them, and what is shown.
+//! Alarms and silences, as they are stored and as they are displayed.
 
 use super::rules;
 use crate::inspection::{Language, Level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An alarm. There is one at a time for a rule and what it is about.
+/// An alarm. At most one is open for each rule and subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Alarm {
-    /// Its number.
+    /// Alarm id.
     pub id: u64,
-    /// The rule.
+    /// Id of the rule that raised the alarm.
     pub rule: String,
-    /// How bad it is.
+    /// Severity.
     pub level: Level,
-    /// What it is about: a server, a job, a transaction.
+    /// The affected object, such as a server, a job or a transaction.
     pub subject: String,
-    /// What was seen when it began.
+    /// The values observed when the alarm was raised.
     pub evidence: String,
-    /// When it began, in seconds since 1970.
+    /// When the alarm was raised, in Unix seconds.
     pub raised_unix_s: u64,
-    /// When it was over.
+    /// When the alarm was resolved, in Unix seconds. Not set while it is open.
     #[serde(default)]
     pub resolved_unix_s: Option<u64>,
-    /// Who looks after it.
+    /// The user who acknowledged the alarm.
     #[serde(default)]
     pub owner: Option<String>,
-    /// What the owner says of it.
+    /// The owner's note.
     #[serde(default)]
     pub note: Option<String>,
-    /// What is wrong, for people; absent in what is kept.
+    /// Localized description of the problem. Not stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub title: String,
-    /// What to do; absent in what is kept.
+    /// Localized recommended action. Not stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub advice: String,
-    /// The page of the console that shows more; absent in what is kept.
+    /// The web console page with details. Not stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub page: String,
-    /// Whether nobody is told of it now.
+    /// Whether a silence currently suppresses notifications for this alarm.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silenced: bool,
 }
 
-/// Nobody is told of some alarms until an end.
+/// Suppresses notifications for matching alarms until it expires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Silence {
-    /// Its number.
+    /// Silence id.
     pub id: u64,
-    /// Alarms of this rule alone.
+    /// Match only alarms of this rule.
     pub rule: Option<String>,
-    /// Alarms about what has this in its name alone.
+    /// Match only alarms whose subject contains this text.
     pub subject: Option<String>,
-    /// Its end, in seconds since 1970.
+    /// Expiry time, in Unix seconds.
     pub until_unix_s: u64,
-    /// Who wanted it.
+    /// The user who created the silence.
     pub owner: String,
-    /// Why.
+    /// Reason for the silence.
     pub note: Option<String>,
 }
 
 impl Alarm {
-    /// One that begins.
+    /// Creates an open alarm with an empty subject and evidence.
     pub fn new(id: u64, rule: &str, level: Level, now_unix_s: u64) -> Self {
         Self {
             id,
@@ -81,12 +81,12 @@ impl Alarm {
         }
     }
 
-    /// Whether it goes on.
+    /// Whether the alarm is unresolved.
     pub fn is_open(&self) -> bool {
         self.resolved_unix_s.is_none()
     }
 
-    /// The same with what people read.
+    /// Fills in the display fields: title, advice, page and `silenced`.
     #[must_use]
     pub fn told(mut self, language: Language, silences: &[Silence], now_unix_s: u64) -> Self {
         self.silenced = silences.iter().any(|silence| silence.covers(&self, now_unix_s));
@@ -96,7 +96,7 @@ impl Alarm {
                 self.advice = rule.advice.in_language(language).to_owned();
                 self.page = rule.page.to_owned();
             }
-            // A rule of another version.
+            // The rule belongs to another Shardline version.
             None => self.title.clone_from(&self.rule),
         }
         self
@@ -104,7 +104,7 @@ impl Alarm {
 }
 
 impl Silence {
-    /// Whether an alarm is one of its.
+    /// Whether this silence is unexpired and matches `alarm`.
     pub fn covers(&self, alarm: &Alarm, now_unix_s: u64) -> bool {
         now_unix_s < self.until_unix_s
             && self.rule.as_ref().is_none_or(|rule| *rule == alarm.rule)

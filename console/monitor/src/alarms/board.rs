@@ -1,45 +1,46 @@
-//! When alarms begin and end: a synchronous state machine over what is seen now and the alarms that are open. One
-//! alarm for a rule and what it is about; it begins when that was so for as long as the rule says, and ends when
-//! it was well again for a while, so that what comes and goes is one alarm.
+//! Synchronous state machine that raises and resolves alarms from the current facts.
+//!
+//! Each rule and subject has at most one open alarm. It is raised once the condition has held for
+//! the rule's duration, and resolved after a quiet period, so a flapping condition is one alarm.
 
 use super::{Alarm, rule::ActiveRule};
 use crate::inspection::{Facts, Level};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// For how many seconds it must be well again.
+/// Seconds for which a condition must stay clear before its alarm is resolved.
 const WELL_S: u64 = 15;
-/// Alarms that are open at a time. More tell nobody more.
+/// Maximum number of open alarms.
 pub const OPEN_MAX: usize = 200;
 
-/// What is to be done.
+/// An action for the caller of [`Board::step`] to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// An alarm begins.
+    /// Raise an alarm.
     Raise {
-        /// The rule.
+        /// Rule id.
         rule: &'static str,
-        /// How bad it is.
+        /// Severity.
         level: Level,
-        /// What it is about.
+        /// The affected object.
         subject: String,
-        /// What was seen.
+        /// The observed values.
         evidence: String,
     },
-    /// The alarm of this number is over.
+    /// Resolve the alarm with this id.
     Resolve(u64),
 }
 
-/// What is remembered between two looks. Whoever looks anew loses nothing but the beginnings.
+/// State kept between evaluations. Losing it only restarts the timers.
 #[derive(Clone, Debug, Default)]
 pub struct Board {
-    /// Since when something is too much, by rule and subject.
+    /// When each threshold was first exceeded, by rule and subject.
     since: BTreeMap<(&'static str, String), u64>,
-    /// Since when it is well again, by alarm.
+    /// When each open alarm's condition cleared, by alarm id.
     well_since: BTreeMap<u64, u64>,
 }
 
 impl Board {
-    /// What follows from a look. `now_s` counts seconds from any moment on.
+    /// Evaluates the rules against `facts`. `now_s` is in seconds from an arbitrary origin.
     pub fn step(
         &mut self,
         now_s: u64,
@@ -86,7 +87,7 @@ impl Board {
         open: &BTreeMap<(&str, &str), u64>,
         seen: &BTreeSet<(&'static str, String)>,
     ) -> Vec<u64> {
-        // A server that does not answer says nothing of what was wrong with it.
+        // Keep an unreachable server's alarms open: its conditions cannot be checked.
         let silent = facts.servers.iter().filter(|server| server.problem.is_some());
         let silent: BTreeSet<String> = silent.map(|server| server.name()).collect();
         let mut over = Vec::new();
@@ -137,7 +138,7 @@ mod tests {
         Facts { servers: vec![server], ..Facts::default() }
     }
 
-    /// Does what a step says to alarms.
+    /// Applies `commands` to `alarms` and returns their count.
     fn obey(alarms: &mut Vec<Alarm>, commands: Vec<Command>) -> usize {
         let count = commands.len();
         for command in commands {

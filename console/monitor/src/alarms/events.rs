@@ -1,5 +1,5 @@
-//! Finds server restarts and changes of primary by comparing consecutive checks. They may be over
-//! before a check sees anything wrong, so each one raises an alarm of its own. No I/O.
+//! Detects server restarts and primary changes by comparing consecutive checks. These can complete
+//! before a check observes a failure, so each one raises its own alarm. No I/O.
 
 use super::Signal;
 use crate::inspection::Facts;
@@ -12,11 +12,11 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 pub struct Events {
     /// Servers that were restarted, by an operator or after a crash.
     pub restarts: Vec<Signal>,
-    /// Shards that have another primary.
+    /// Shards whose primary changed.
     pub new_primaries: Vec<Signal>,
 }
 
-/// What the previous check saw. Times are seconds of a monotonic clock.
+/// Observations from the previous check. Times are seconds on a monotonic clock.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     /// The latest time at which each server can have started.

@@ -1,5 +1,5 @@
-//! Tells others of alarms: one HTTP request to an address that an operator has set, in the form that its receiver
-//! reads, or one e-mail.
+//! Sends alarm notifications to a receiver configured by the operator: one HTTP request in the
+//! receiver's format, or one email.
 
 use super::{Alarm, robot};
 use lettre::{
@@ -13,60 +13,58 @@ use serde_json::{Value, json};
 use shardline_base::chain;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The pauses before it is tried again; then it is given up.
+/// Delay before each retry. The notification is dropped after the last one.
 const PAUSES: [Duration; 3] =
     [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
-/// How long one attempt may take.
+/// Timeout of one delivery attempt.
 const ATTEMPT_MAX: Duration = Duration::from_secs(10);
-/// How much of a response is read, in bytes.
 const RESPONSE_BYTES_MAX: usize = 16 << 10;
-/// The longest address, in bytes.
 const URL_BYTES_MAX: usize = 2_048;
 
-/// What a receiver reads.
+/// Payload format of a receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Form {
     /// The alarm as JSON.
     #[default]
     Json,
-    /// A robot of DingTalk.
+    /// DingTalk chat bot.
     Dingtalk,
-    /// A robot of WeCom.
+    /// WeCom chat bot.
     Wecom,
-    /// A robot of Feishu.
+    /// Feishu chat bot.
     Feishu,
 }
 
-/// A receiver.
+/// A destination for alarm notifications.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Receiver {
-    /// What it is called here.
+    /// Receiver name.
     pub name: String,
-    /// `http[s]://HOST[:PORT]/PATH`, or a server for e-mail: `smtp[s]://USER:PASSWORD@HOST[:PORT]`.
+    /// `http[s]://HOST[:PORT]/PATH`, or `smtp[s]://USER:PASSWORD@HOST[:PORT]` for email.
     pub url: String,
-    /// Whom an e-mail goes to; several with commas.
+    /// Email recipients, separated by commas.
     pub to: Option<String>,
-    /// Who writes it; the first of them unless named.
+    /// Email sender. Defaults to the first recipient.
     pub from: Option<String>,
-    /// What it reads.
+    /// Payload format.
     pub form: Form,
-    /// `en` or `zh`.
+    /// Message language: `en` or `zh`.
     pub lang: Option<String>,
 }
 
-/// What others are told.
+/// An alarm notification.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// The cluster.
+    /// Cluster name.
     pub cluster: String,
-    /// An alarm with what people read; it goes on or is over.
+    /// The open or resolved alarm, with its display fields filled in.
     pub alarm: Alarm,
 }
 
 impl Message {
-    /// In a few lines, for people.
+    /// Formats the notification as a few lines of plain text.
     pub fn text(&self) -> String {
         let alarm = &self.alarm;
         let sign = if alarm.is_open() { "▲" } else { "✓" };
@@ -77,7 +75,7 @@ impl Message {
         }
     }
 
-    /// As a receiver reads it.
+    /// Builds the JSON request body for `form`.
     pub fn body(&self, form: Form) -> Value {
         match form {
             Form::Json => {
@@ -93,14 +91,14 @@ impl Message {
 }
 
 impl Receiver {
-    /// Whether its address can be used.
+    /// Validates the receiver's settings.
     ///
     /// # Errors
-    /// Why not.
+    /// The URL, the signing secret or an email address is invalid.
     pub fn check(&self) -> Result<(), String> {
         let url = self.place()?;
         if robot::secret(&url).is_some() && !matches!(self.form, Form::Dingtalk | Form::Feishu) {
-            return Err("only the forms dingtalk and feishu take a signing secret".to_owned());
+            return Err("only the dingtalk and feishu formats accept a signing secret".to_owned());
         }
         if is_mail(&url) { self.people().map(|_| ()) } else { Ok(()) }
     }
@@ -108,36 +106,39 @@ impl Receiver {
     fn place(&self) -> Result<Url, String> {
         let wrong = |why: &str| {
             format!(
-                "an address is http[s]://HOST[:PORT]/PATH or smtp[s]://USER:PASSWORD@HOST[:PORT]: {why}"
+                "invalid URL: {why}; use http[s]://HOST[:PORT]/PATH or \
+                 smtp[s]://USER:PASSWORD@HOST[:PORT]"
             )
         };
         if self.url.len() > URL_BYTES_MAX {
-            return Err(wrong("this one is too long"));
+            return Err(wrong("too long"));
         }
         let url = Url::parse(&self.url).map_err(|error| wrong(&error.to_string()))?;
         let known = ["http", "https", "smtp", "smtps"].contains(&url.scheme());
         match url.host_str() {
             Some(host) if known && !host.is_empty() => Ok(url),
-            Some(_) | None => Err(wrong("this one is neither")),
+            Some(_) | None => Err(wrong("unsupported scheme or missing host")),
         }
     }
 
-    /// Who writes an e-mail, and to whom.
+    /// Parses the email sender and recipients.
     fn people(&self) -> Result<(Mailbox, Mailboxes), String> {
         let wrong = |text: &str, why: &dyn std::fmt::Display| format!("{text:?}: {why}");
-        let to =
-            self.to.as_deref().ok_or("an e-mail needs somebody to go to: --to ops@example.com")?;
+        let to = self
+            .to
+            .as_deref()
+            .ok_or("an email receiver needs a recipient: --to ops@example.com")?;
         let all: Mailboxes = to.parse().map_err(|error| wrong(to, &error))?;
-        let first = all.iter().next().ok_or("an e-mail needs somebody to go to")?.clone();
+        let first = all.iter().next().ok_or("an email receiver needs a recipient")?.clone();
         let from =
             self.from.as_deref().map(|from| from.parse().map_err(|error| wrong(from, &error)));
         Ok((from.transpose()?.unwrap_or(first), all))
     }
 
-    /// Tells it, and again when it does not take it.
+    /// Sends `message`, retrying on failure.
     ///
     /// # Errors
-    /// It took nothing, the last time too.
+    /// All attempts failed; returns the last error.
     pub async fn tell(&self, message: &Message) -> Result<(), String> {
         let mut result = self.attempt(message).await;
         for pause in PAUSES {
@@ -150,21 +151,21 @@ impl Receiver {
         result
     }
 
-    /// Tells it once.
+    /// Sends `message` once.
     ///
     /// # Errors
-    /// It is not reached, or does not take it.
+    /// The receiver is unreachable or rejects the message.
     pub async fn attempt(&self, message: &Message) -> Result<(), String> {
         let url = self.place()?;
         let told = async {
             if is_mail(&url) { self.write(message).await } else { self.post(url, message).await }
         };
         let told = tokio::time::timeout(ATTEMPT_MAX, told).await;
-        told.map_err(|_| format!("no answer within {} s", ATTEMPT_MAX.as_secs()))?
+        told.map_err(|_| format!("no response within {} s", ATTEMPT_MAX.as_secs()))?
     }
 
     async fn post(&self, mut url: Url, message: &Message) -> Result<(), String> {
-        // What stands in an address may be secret.
+        // Keep the URL out of errors: it may contain secrets.
         let failed = |error: reqwest::Error| chain(&error.without_url());
         let mut body = message.body(self.form);
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -173,7 +174,7 @@ impl Receiver {
         let request = request.header(CONTENT_TYPE, "application/json").body(body.to_string());
         let mut response = request.send().await.map_err(failed)?;
         if !response.status().is_success() {
-            return Err(format!("it answers {}", response.status()));
+            return Err(format!("the receiver returned HTTP {}", response.status()));
         }
         let mut body = Vec::new();
         while self.form != Form::Json

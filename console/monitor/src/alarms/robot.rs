@@ -1,5 +1,5 @@
-//! What the chat robots of DingTalk, WeCom and Feishu need beyond plain HTTP: signed requests, and
-//! errors that come in the body of a 200 response.
+//! Support for DingTalk, WeCom and Feishu chat bots: request signing, and errors that are reported
+//! in the body of a 200 response.
 
 use super::receiver::Form;
 use aws_lc_rs::hmac;
@@ -51,7 +51,7 @@ pub(super) fn check_response(form: Form, body: &[u8]) -> Result<(), String> {
     if code.is_null() || *code == 0 || *code == "0" {
         return Ok(());
     }
-    Err(format!("the robot refused the message with code {code}: {}", body[message]))
+    Err(format!("the chat bot rejected the message with code {code}: {}", body[message]))
 }
 
 #[cfg(test)]

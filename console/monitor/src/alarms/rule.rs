@@ -1,30 +1,30 @@
-//! A rule: what is looked at, from where on it is too much, and for how long it must be so.
+//! Alarm rules: a condition, its threshold, and how long it must hold.
 
 use crate::inspection::{Facts, Level, Words};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A rule.
+/// A built-in alarm rule with its default settings.
 #[derive(Clone, Copy)]
 pub struct Rule {
-    /// For programs; it never changes its meaning.
+    /// Stable machine-readable id. Its meaning never changes.
     pub id: &'static str,
-    /// How bad its alarms are.
+    /// Severity of the rule's alarms.
     pub level: Level,
-    /// What is wrong.
+    /// Description of the problem.
     pub title: Words,
-    /// What to do.
+    /// Recommended action.
     pub advice: Words,
-    /// The page of the console that shows more.
+    /// The web console page with details.
     pub page: &'static str,
-    /// From where on it is too much; 0 where there is nothing to measure.
+    /// Threshold, in `unit`; 0 if the rule measures nothing.
     pub limit: u64,
-    /// What the limit is measured in.
+    /// Unit of the threshold.
     pub unit: &'static str,
-    /// For how many seconds it must be so.
+    /// Seconds for which the condition must hold before an alarm is raised.
     pub for_s: u64,
-    /// Finds it.
+    /// Evaluates the condition against the facts and a threshold.
     pub look: fn(&Facts, u64) -> Vec<Signal>,
 }
 
@@ -34,38 +34,38 @@ impl fmt::Debug for Rule {
     }
 }
 
-/// Something that is too much at this moment.
+/// A subject for which a rule's condition currently holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signal {
-    /// What it is about.
+    /// The affected object.
     pub subject: String,
-    /// What was seen: names and values.
+    /// The observed names and values.
     pub evidence: String,
 }
 
 impl Signal {
-    /// Something seen.
+    /// Creates a signal.
     pub fn new(subject: impl Into<String>, evidence: impl Into<String>) -> Self {
         Self { subject: subject.into(), evidence: evidence.into() }
     }
 }
 
-/// What an operator has changed of a rule.
+/// An operator's overrides of an alarm rule's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RuleSetting {
-    /// Whether it is on.
+    /// Whether the rule is enabled.
     pub enabled: Option<bool>,
-    /// How bad its alarms are.
+    /// Severity of the rule's alarms.
     pub level: Option<Level>,
-    /// From where on it is too much.
+    /// Threshold, in the rule's unit.
     pub limit: Option<u64>,
-    /// For how many seconds it must be so.
+    /// Seconds for which the condition must hold before an alarm is raised.
     pub for_s: Option<u64>,
 }
 
 impl RuleSetting {
-    /// The same with what another one says on top.
+    /// Merges two sets of overrides; `other` takes precedence.
     #[must_use]
     pub fn with(self, other: Self) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl RuleSetting {
         }
     }
 
-    /// The same without what the rule says itself.
+    /// Drops the overrides that equal the rule's defaults.
     #[must_use]
     pub fn beside(self, rule: &Rule) -> Self {
         Self {
@@ -88,23 +88,23 @@ impl RuleSetting {
     }
 }
 
-/// A rule as it is in force.
+/// A rule with its effective settings.
 #[derive(Clone, Debug)]
 pub struct ActiveRule {
-    /// The rule.
+    /// The built-in definition.
     pub rule: &'static Rule,
-    /// Whether it is on.
+    /// Whether the rule is enabled.
     pub enabled: bool,
-    /// How bad its alarms are.
+    /// Severity of the rule's alarms.
     pub level: Level,
-    /// From where on it is too much.
+    /// Threshold, in the rule's unit.
     pub limit: u64,
-    /// For how many seconds it must be so.
+    /// Seconds for which the condition must hold before an alarm is raised.
     pub for_s: u64,
 }
 
 impl ActiveRule {
-    /// A rule with what an operator has changed.
+    /// Applies an operator's overrides to `rule`.
     pub fn new(rule: &'static Rule, setting: &RuleSetting) -> Self {
         Self {
             rule,

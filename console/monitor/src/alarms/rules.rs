@@ -1,4 +1,4 @@
-//! The rules that are there from the beginning. A new one is one entry.
+//! The built-in alarm rules. To add a rule, add an entry to [`RULES`].
 
 use super::rule::{Rule, Signal};
 use crate::inspection::{
@@ -8,22 +8,22 @@ use crate::inspection::{
     facts::ServerFacts,
 };
 
-/// Statements of a minute before anything is said of them.
+/// Minimum number of statements per minute for the error-rate rule to apply.
 const STATEMENTS_MIN: u64 = 50;
 
-/// The rule of an id.
+/// Looks up a rule by id.
 pub fn named(id: &str) -> Option<&'static Rule> {
     RULES.iter().find(|rule| rule.id == id)
 }
 
-/// All of them.
+/// All built-in rules.
 pub const RULES: &[Rule] = &[
     Rule {
         id: "server_down",
         level: High,
-        title: Words("A server does not answer", "服务器无响应"),
+        title: Words("Server unreachable", "服务器无响应"),
         advice: Words(
-            "Start it, or look at the supervisor's journal: shardline shard journal",
+            "Start the server, or check the supervisor journal: shardline shard journal",
             "启动该服务器，或查看自愈日志：shardline shard journal",
         ),
         page: "topology",
@@ -38,9 +38,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "server_restarted",
         level: Medium,
-        title: Words("A server has restarted", "服务器已重启"),
+        title: Words("Server restarted", "服务器已重启"),
         advice: Words(
-            "If the restart was not planned, look for a crash in the server's error log",
+            "If the restart was not planned, check the server's error log for a crash",
             "若非计划内重启，请在该服务器的错误日志中查找崩溃原因",
         ),
         page: "topology",
@@ -52,9 +52,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "primary_changed",
         level: Medium,
-        title: Words("A shard has a new primary", "分片已切换主库"),
+        title: Words("Primary changed", "分片已切换主库"),
         advice: Words(
-            "See whether it was a failover or a switchover: shardline shard journal",
+            "Check whether it was a failover or a switchover: shardline shard journal",
             "查看是故障切换还是计划切换：shardline shard journal",
         ),
         page: "topology",
@@ -66,9 +66,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "handover_open",
         level: High,
-        title: Words("A primary is being replaced for long", "主库切换耗时过长"),
+        title: Words("Failover or switchover stalled", "主库切换耗时过长"),
         advice: Words(
-            "See why in the journal: shardline shard journal",
+            "Check the supervisor journal for the cause: shardline shard journal",
             "在自愈日志中查看原因：shardline shard journal",
         ),
         page: "topology",
@@ -83,9 +83,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "replica_broken",
         level: High,
-        title: Words("A replica does not follow", "从库复制已中断"),
+        title: Words("Replication broken", "从库复制已中断"),
         advice: Words(
-            "It is made anew where that can be; see shardline shard journal",
+            "The replica is rebuilt automatically if possible; see shardline shard journal",
             "系统会尽可能重建从库；详见 shardline shard journal",
         ),
         page: "topology",
@@ -96,7 +96,8 @@ pub const RULES: &[Rule] = &[
             let broken = |one: &ServerFacts| {
                 let state = one.replication.as_ref();
                 let stands = !one.primary && !state.is_some_and(|state| state.runs);
-                let error = state.map_or("no replication", |state| state.error.as_str());
+                let error =
+                    state.map_or("replication is not configured", |state| state.error.as_str());
                 stands.then(|| Signal::new(one.name(), error))
             };
             facts.answering().filter_map(broken).collect()
@@ -105,9 +106,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "replica_behind",
         level: Medium,
-        title: Words("A replica is behind", "从库延迟过高"),
+        title: Words("High replication lag", "从库延迟过高"),
         advice: Words(
-            "Look for long writes, and at the replica's disk",
+            "Check for long write transactions, and check the replica's disk load",
             "检查大事务和从库磁盘负载",
         ),
         page: "topology",
@@ -123,9 +124,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_undecided",
         level: High,
-        title: Words("A transaction is undecided", "分布式事务悬而未决"),
+        title: Words("Distributed transaction in doubt", "分布式事务悬而未决"),
         advice: Words(
-            "Bring the shard back that it waits for: shardline txn list",
+            "Bring the shard it is waiting for back online: shardline txn list",
             "恢复它所等待的分片：shardline txn list",
         ),
         page: "transactions",
@@ -137,9 +138,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_stuck",
         level: High,
-        title: Words("A transaction cannot be undone", "分布式事务无法自动回滚"),
+        title: Words("Transaction cannot be rolled back automatically", "分布式事务无法自动回滚"),
         advice: Words(
-            "Decide: CALL shardline.txn_resolve('XID', 'restore')",
+            "Resolve it manually: CALL shardline.txn_resolve('XID', 'restore')",
             "请人工决定：CALL shardline.txn_resolve('XID', 'restore')",
         ),
         page: "transactions",
@@ -151,9 +152,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "transaction_open_long",
         level: Low,
-        title: Words("A transaction is open for long", "存在长时间未结束的事务"),
+        title: Words("Long-running transaction", "存在长时间未结束的事务"),
         advice: Words(
-            "Find its session and end it: shardline session list",
+            "Find and kill its session: shardline session list",
             "找到对应会话并结束它：shardline session list",
         ),
         page: "sessions",
@@ -167,9 +168,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "archive_behind",
         level: High,
-        title: Words("The archive does not have the last minutes", "归档未包含最近的数据"),
+        title: Words("Binlog archive is lagging", "归档未包含最近的数据"),
         advice: Words(
-            "See what is in the way: shardline backup archive show",
+            "Find the cause: shardline backup archive show",
             "查看原因：shardline backup archive show",
         ),
         page: "backups",
@@ -185,9 +186,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "inspection_news",
         level: Medium,
-        title: Words("A scheduled inspection has found something new", "定期巡检发现新问题"),
+        title: Words("Scheduled inspection has new findings", "定期巡检发现新问题"),
         advice: Words(
-            "See what it is, and its fix: shardline inspect show",
+            "Review the findings and their fixes: shardline inspect show",
             "查看问题及修复方法：shardline inspect show",
         ),
         page: "inspection",
@@ -201,9 +202,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "backup_missing",
         level: High,
-        title: Words("A scheduled backup is missing", "计划备份未按时完成"),
+        title: Words("Scheduled backup overdue", "计划备份未按时完成"),
         advice: Words(
-            "See why the last ones failed: shardline backup list",
+            "Check why recent backups failed: shardline backup list",
             "查看最近备份失败的原因：shardline backup list",
         ),
         page: "backups",
@@ -213,7 +214,7 @@ pub const RULES: &[Rule] = &[
         look: |facts, limit| {
             let missing = facts.overdue_backups.iter().filter(|(_, late_s)| *late_s >= limit * 60);
             let signal = |(name, late_s): &(String, u64)| {
-                Signal::new(name, format!("missing for {} min", late_s / 60))
+                Signal::new(name, format!("overdue by {} min", late_s / 60))
             };
             missing.map(signal).collect()
         },
@@ -221,9 +222,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "disk_full",
         level: High,
-        title: Words("A disk is nearly full", "磁盘即将写满"),
+        title: Words("Disk nearly full", "磁盘即将写满"),
         advice: Words(
-            "Make room, or move data to another shard: shardline rebalance start --all --by bytes",
+            "Free space or move data to other shards: shardline rebalance start --all --by bytes",
             "清理空间，或将数据迁往其他分片：shardline rebalance start --all --by bytes",
         ),
         page: "topology",
@@ -241,9 +242,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "disk_days",
         level: Medium,
-        title: Words("A disk will be full soon", "磁盘将在近期写满"),
+        title: Words("Disk forecast to fill up soon", "磁盘将在近期写满"),
         advice: Words(
-            "Add a shard, or a larger disk: shardline cluster capacity, shardline shard add",
+            "Add a shard or a larger disk: shardline cluster capacity, shardline shard add",
             "新增分片或更换更大的磁盘：shardline cluster capacity，shardline shard add",
         ),
         page: "topology",
@@ -251,15 +252,17 @@ pub const RULES: &[Rule] = &[
         unit: "days",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "lasts", "days", |one| one.disk_days_left.filter(|left| *left <= limit))
+            measured(facts, "time until full", "days", |one| {
+                one.disk_days_left.filter(|left| *left <= limit)
+            })
         },
     },
     Rule {
         id: "connections_full",
         level: Medium,
-        title: Words("Connections run out", "连接数接近上限"),
+        title: Words("Connections near the limit", "连接数接近上限"),
         advice: Words(
-            "Allow more: SET GLOBAL max_connections, or lower shard_connections_max",
+            "Raise max_connections with SET GLOBAL, or lower shard_connections_max",
             "调大 max_connections，或调小 shard_connections_max",
         ),
         page: "topology",
@@ -276,14 +279,14 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "clock_differs",
         level: Medium,
-        title: Words("A clock is wrong", "服务器时钟偏差过大"),
-        advice: Words("Switch time synchronisation on", "启用时间同步"),
+        title: Words("Server clock skew", "服务器时钟偏差过大"),
+        advice: Words("Enable time synchronization", "启用时间同步"),
         page: "topology",
         limit: 1_000,
         unit: "ms",
         for_s: 60,
         look: |facts, limit| {
-            measured(facts, "clock", "ms", |one| {
+            measured(facts, "clock skew", "ms", |one| {
                 one.clock_ahead_ms.map(i64::unsigned_abs).filter(|off| *off >= limit)
             })
         },
@@ -291,9 +294,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "errors",
         level: Medium,
-        title: Words("Many statements fail", "语句错误率过高"),
+        title: Words("High statement error rate", "语句错误率过高"),
         advice: Words(
-            "See which: shardline sql-stats top --order errors",
+            "List the failing statements: shardline sql-stats top --order errors",
             "查看报错的语句：shardline sql-stats top --order errors",
         ),
         page: "sql",
@@ -311,9 +314,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "slow_statements",
         level: Medium,
-        title: Words("Many statements are slow", "慢 SQL 激增"),
+        title: Words("Many slow statements", "慢 SQL 激增"),
         advice: Words(
-            "See which: shardline sql-stats slow",
+            "List the slow statements: shardline sql-stats slow",
             "查看慢 SQL：shardline sql-stats slow",
         ),
         page: "sql",
@@ -325,9 +328,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "latency",
         level: Medium,
-        title: Words("Statements take long", "语句延迟过高"),
+        title: Words("High statement latency", "语句延迟过高"),
         advice: Words(
-            "See what costs most: shardline sql-stats top --order p99",
+            "List the slowest statements: shardline sql-stats top --order p99",
             "查看最耗时的语句：shardline sql-stats top --order p99",
         ),
         page: "sql",
@@ -339,9 +342,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "lease_late",
         level: High,
-        title: Words("A proxy renews its lease late", "代理未及时续约"),
+        title: Words("Proxy lease renewal is late", "代理未及时续约"),
         advice: Words(
-            "Look at its machine and its way to the metadata nodes: shardline cluster proxies",
+            "Check its host and its network to the metadata nodes: shardline cluster proxies",
             "检查该代理所在机器及其到元数据节点的网络：shardline cluster proxies",
         ),
         page: "topology",
@@ -360,9 +363,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "proxy_not_fenced",
         level: Medium,
-        title: Words("A proxy has ended and is not fenced", "已下线的代理尚未隔离"),
+        title: Words("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
         advice: Words(
-            "Bring back the shard that does not answer: shardline cluster servers",
+            "Bring the unreachable shard back online: shardline cluster servers",
             "恢复无响应的分片：shardline cluster servers",
         ),
         page: "topology",
@@ -377,9 +380,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "node_behind",
         level: High,
-        title: Words("A metadata node is down or far behind", "元数据节点故障或严重落后"),
+        title: Words("Metadata node down or lagging", "元数据节点故障或严重落后"),
         advice: Words(
-            "Start it again: one more failure may leave no majority",
+            "Restart the node: one more failure may cause loss of quorum",
             "请重新启动它：再有一个节点故障就可能失去多数派",
         ),
         page: "topology",
@@ -397,10 +400,13 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "answers_differ",
         level: High,
-        title: Words("Two ways to answer a read differ", "同一查询的两种执行方式结果不一致"),
+        title: Words(
+            "Query self-check found a result mismatch",
+            "同一查询的两种执行方式结果不一致",
+        ),
         advice: Words(
-            "A proxy's log has rows of both (TWO WAYS TO ANSWER A READ DIFFER): report it with that line",
-            "代理日志中有两份结果（TWO WAYS TO ANSWER A READ DIFFER），请附上该行报告问题",
+            "This is a bug: report it with the proxy's log line, which has both results",
+            "代理日志中记录了两份结果，请附上该行日志报告问题",
         ),
         page: "sql",
         limit: 24,
@@ -416,9 +422,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "task_panicked",
         level: High,
-        title: Words("A task has crashed in a proxy", "代理中有任务崩溃"),
+        title: Words("Proxy task crashed", "代理中有任务崩溃"),
         advice: Words(
-            "Background tasks restart by themselves. This is a bug: report it with that proxy's log",
+            "Background tasks restart automatically. This is a bug: report it with the proxy log",
             "后台任务会自动重启。这是程序缺陷，请附上该代理的日志报告问题",
         ),
         page: "topology",
@@ -436,9 +442,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "job_failed",
         level: High,
-        title: Words("A job has failed", "任务失败"),
+        title: Words("Job failed", "任务失败"),
         advice: Words(
-            "Mend what it says, then: shardline rebalance resume ID",
+            "Fix the reported error, then run: shardline rebalance resume ID",
             "按提示处理后执行：shardline rebalance resume ID",
         ),
         page: "jobs",
@@ -453,8 +459,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "certificate_ends",
         level: High,
-        title: Words("A certificate ends soon", "证书即将到期"),
-        advice: Words("Renew it, then start the process again", "更新证书并重启相应进程"),
+        title: Words("Certificate expires soon", "证书即将到期"),
+        advice: Words("Renew the certificate, then restart the process", "更新证书并重启相应进程"),
         page: "topology",
         limit: 14,
         unit: "d",
@@ -469,7 +475,7 @@ pub const RULES: &[Rule] = &[
     },
 ];
 
-/// Servers with too much of something.
+/// One signal for each reachable server for which `too_much` returns a value.
 fn measured(
     facts: &Facts,
     name: &str,

@@ -3,14 +3,14 @@
 use shardline_admin::time::parse_s;
 use x509_parser::pem::Pem;
 
-/// The end of the first certificate of a PEM file, in seconds since 1970.
+/// The expiry time of the first certificate in a PEM file, in Unix seconds.
 pub fn end_of_pem(pem: &[u8]) -> Option<u64> {
     let mut blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
     let block = blocks.find(|block| block.label == "CERTIFICATE")?;
     block.parse_x509().ok()?.validity().not_after.timestamp().try_into().ok()
 }
 
-/// The end as a server tells it: `Dec 18 15:29:00 2027 GMT`.
+/// Parses an expiry time as a server reports it: `Dec 18 15:29:00 2027 GMT`.
 pub fn end_of_text(text: &str) -> Option<u64> {
     parse_s("%b %d %H:%M:%S %Y GMT", text.trim())
 }

@@ -1,29 +1,29 @@
-//! One check: what it is called, why it matters, and the function that finds it.
+//! Types that define an inspection check: its id, severity, texts and evaluation function.
 
 use super::Facts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// How bad something is.
+/// Severity of a finding or an alarm.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// Worth knowing.
+    /// Informational.
     Low,
-    /// Costs something, or will.
+    /// Has a cost now, or will have one.
     Medium,
-    /// Data or service are at risk.
+    /// Data or availability is at risk.
     High,
 }
 
 impl Level {
-    /// All of them, the worst first.
+    /// All levels, most severe first.
     pub const ALL: [Level; 3] = [Level::High, Level::Medium, Level::Low];
 
-    /// Its name.
+    /// The machine-readable name.
     pub fn name(self) -> &'static str {
         match self {
             Level::High => "high",
@@ -32,7 +32,7 @@ impl Level {
         }
     }
 
-    /// Its name for people.
+    /// The localized name.
     pub fn words(self) -> Words {
         match self {
             Level::High => Words("high", "高"),
@@ -53,11 +53,11 @@ impl FromStr for Level {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|level| level.name() == text);
-        found.ok_or_else(|| format!("a level is high, medium or low, not {text:?}"))
+        found.ok_or_else(|| format!("invalid level {text:?}: use high, medium or low"))
     }
 }
 
-/// A language of people.
+/// A display language.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Language {
     /// English.
@@ -74,17 +74,17 @@ impl FromStr for Language {
         match text {
             "en" => Ok(Language::English),
             "zh" => Ok(Language::Chinese),
-            _ => Err(format!("a language is en or zh, not {text:?}")),
+            _ => Err(format!("invalid language {text:?}: use en or zh")),
         }
     }
 }
 
-/// The same in English and in Chinese.
+/// A text in English and in Chinese.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Words(pub &'static str, pub &'static str);
 
 impl Words {
-    /// In a language.
+    /// The text in `language`.
     pub fn in_language(self, language: Language) -> &'static str {
         match language {
             Language::English => self.0,
@@ -93,82 +93,82 @@ impl Words {
     }
 }
 
-/// Where a fix is to be typed.
+/// Where to apply a fix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
-    /// SQL on the server that the finding names, around the proxies.
+    /// Run the SQL directly on the affected server, bypassing the proxy.
     Server,
-    /// SQL through a proxy.
+    /// Run the SQL through a proxy.
     Cluster,
-    /// A shell.
+    /// Run the command in a shell.
     Shell,
-    /// The option file of the server, which is then started anew.
+    /// Add the line to the server's option file, then restart the server.
     OptionFile,
 }
 
-/// What mends something.
+/// A suggested fix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fix {
-    /// Where it is to be typed.
+    /// Where to apply the fix.
     pub place: Place,
-    /// What.
+    /// The statement, command or option.
     pub text: String,
 }
 
 impl Fix {
-    /// SQL on the server.
+    /// SQL to run directly on the server.
     pub fn server(text: impl Into<String>) -> Self {
         Self { place: Place::Server, text: text.into() }
     }
 
-    /// SQL through a proxy.
+    /// SQL to run through a proxy.
     pub fn cluster(text: impl Into<String>) -> Self {
         Self { place: Place::Cluster, text: text.into() }
     }
 
-    /// A command.
+    /// A shell command.
     pub fn shell(text: impl Into<String>) -> Self {
         Self { place: Place::Shell, text: text.into() }
     }
 
-    /// A line of the server's option file.
+    /// A line for the server's option file.
     pub fn file(text: impl Into<String>) -> Self {
         Self { place: Place::OptionFile, text: text.into() }
     }
 }
 
-/// Something that a check has found. The evidence is made of names and values alone, so that it reads the
-/// same in every language.
+/// A problem found by a check. The evidence consists of names and values, so it needs no
+/// translation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Where: a server, a table, a job.
+    /// The affected object, such as a server, a table or a job.
     pub subject: String,
-    /// What was seen.
+    /// The observed values.
     pub evidence: String,
-    /// What mends it.
+    /// The suggested fix.
     pub fix: Fix,
 }
 
 impl Found {
-    /// Something found.
+    /// Creates a finding.
     pub fn new(subject: impl Into<String>, evidence: impl Into<String>, fix: Fix) -> Self {
         Self { subject: subject.into(), evidence: evidence.into(), fix }
     }
 }
 
-/// A check.
+/// An inspection check.
 #[derive(Clone, Copy)]
 pub struct Check {
-    /// For programs; it never changes its meaning.
+    /// Stable machine-readable id. Its meaning never changes.
     pub id: &'static str,
-    /// How bad its findings are.
+    /// Severity of the check's findings.
     pub level: Level,
-    /// What is wrong when it finds something.
+    /// Description of the problem.
     pub title: Words,
-    /// What comes of it.
+    /// Consequences of the problem.
     pub impact: Words,
-    /// Finds it.
+    /// Evaluates the check.
     pub look: fn(&Facts) -> Vec<Found>,
 }
 

@@ -1,4 +1,4 @@
-//! All checks, by what they look at.
+//! The registry of inspection checks, grouped by topic.
 
 mod binlog;
 mod capacity;
@@ -17,20 +17,20 @@ use super::{Check, Language, Level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A check, for people.
+/// Description of an inspection check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckView {
-    /// What it is called by.
+    /// Check id.
     pub id: String,
-    /// How bad its findings are.
+    /// Severity of the check's findings.
     pub level: Level,
-    /// What is wrong when it finds something.
+    /// Description of the problem.
     pub title: String,
-    /// What comes of it.
+    /// Consequences of the problem.
     pub impact: String,
 }
 
-/// All of them.
+/// Iterates over all checks.
 pub fn all() -> impl Iterator<Item = &'static Check> {
     [
         settings::CHECKS,
@@ -47,12 +47,12 @@ pub fn all() -> impl Iterator<Item = &'static Check> {
     .flatten()
 }
 
-/// The check of an id.
+/// Looks up a check by id.
 pub fn named(id: &str) -> Option<&'static Check> {
     all().find(|check| check.id == id)
 }
 
-/// All of them, for people.
+/// Describes all checks in `language`.
 pub fn views(language: Language) -> Vec<CheckView> {
     let view = |check: &Check| CheckView {
         id: check.id.to_owned(),

@@ -1,4 +1,4 @@
-//! A report as one HTML file that prints well: everything is in it, and it asks nothing of anybody.
+//! Renders a report as one printable, self-contained HTML file.
 
 use super::{
     Report,
@@ -20,14 +20,14 @@ overflow-wrap:anywhere}th{color:#56606e;font-weight:600}code{font:12px/1.5 ui-mo
 const TITLE: Words = Words("Inspection report", "巡检报告");
 const CHECKS: Words = Words("checks", "项检查");
 const SERVERS: Words = Words("servers", "台服务器");
-const CLEAN: Words = Words("Nothing was found.", "未发现问题。");
-const UNSEEN: Words = Words("Not looked at", "未能检查");
-const MORE: Words = Words("more of the same", "项同类问题未列出");
-const WHERE: Words = Words("Where", "对象");
+const CLEAN: Words = Words("No problems found.", "未发现问题。");
+const UNSEEN: Words = Words("Not inspected", "未能检查");
+const MORE: Words = Words("more findings of this check", "项同类问题未列出");
+const WHERE: Words = Words("Object", "对象");
 const EVIDENCE: Words = Words("Evidence", "证据");
 const FIX: Words = Words("Fix", "修复方法");
 
-/// The document; `moment` is when the report was made, for people.
+/// Renders `report` as HTML. `moment` is its creation time, formatted for display.
 pub fn html(report: &Report, moment: &str, language: Language) -> String {
     let word = |words: Words| words.in_language(language);
     let report = report.clone().told(language);
@@ -100,7 +100,7 @@ pub fn html(report: &Report, moment: &str, language: Language) -> String {
     page
 }
 
-/// Where a fix is to be typed, for people.
+/// The localized label for where a fix is applied.
 pub fn place(place: Place) -> Words {
     match place {
         Place::Server => Words("SQL on that server", "在该服务器上执行 SQL"),
@@ -137,7 +137,7 @@ mod tests {
         let facts = Facts { jobs: vec![job], ..Facts::default() };
         let report = inspect(&facts, &[]).expect("inspected");
         for (language, title) in
-            [(Language::English, "A job has failed"), (Language::Chinese, "任务失败")]
+            [(Language::English, "Job failed"), (Language::Chinese, "任务失败")]
         {
             let page = html(&report, "now", language);
             assert!(page.contains(title) && page.contains("rebalance resume 7"), "{page}");

@@ -1,158 +1,158 @@
-//! What is known of a cluster at one moment: plain data that checks and rules of alarms look at. What nobody
-//! could tell is absent, and no check takes absence for something good or bad.
+//! A snapshot of cluster state: the plain data that checks and alarm rules evaluate. Values that
+//! could not be collected are absent, and no check treats absence as either good or bad.
 
 use std::collections::BTreeMap;
 
-/// All that is known.
+/// All collected facts about a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// When, in seconds since 1970.
+    /// Collection time, in Unix seconds.
     pub now_unix_s: u64,
-    /// Shards.
+    /// All shards.
     pub shards: Vec<ShardFacts>,
-    /// Their servers, those of a shard together, the primary first.
+    /// All database servers, grouped by shard with the primary first.
     pub servers: Vec<ServerFacts>,
-    /// Tables by the catalog.
+    /// The tables in the catalog.
     pub tables: Vec<TableFacts>,
-    /// Jobs that are not over.
+    /// Unfinished jobs.
     pub jobs: Vec<JobFacts>,
-    /// Metadata nodes; none when nobody answered.
+    /// Metadata nodes; empty if the metadata service did not respond.
     pub nodes: Vec<NodeFacts>,
     /// Proxies that hold a lease.
     pub proxies: Vec<ProxyFacts>,
-    /// Proxies that have ended and that shards may still take something from.
+    /// Number of stopped proxies whose writes the shards may still accept.
     pub unfenced: u64,
-    /// The last read that has checked itself and found other rows.
+    /// The last result mismatch that a query self-check found.
     pub difference: Option<shardline_meta_client::difference::Difference>,
     /// The last panic of a task.
     pub panic: Option<shardline_meta_client::panic::ReportedPanic>,
-    /// Transactions over several shards that are not done with.
+    /// Unfinished distributed transactions.
     pub transactions: Vec<TransactionFacts>,
-    /// What statements cost.
+    /// Statement statistics.
     pub statements: StatementFacts,
     /// Certificates of this process and of servers.
     pub certificates: Vec<CertificateFacts>,
-    /// Accounts of MySQL clients that need no password.
+    /// Names of the client accounts that have no password.
     pub open_accounts: Vec<String>,
-    /// Schedules of backups, each with the seconds for which one has been missing.
+    /// Backup schedule names, each with the seconds by which its backup is overdue.
     pub overdue_backups: Vec<(String, u64)>,
-    /// What the last scheduled inspection has found anew: where, and what.
+    /// New findings of the last scheduled inspection, as subject and description.
     pub found_anew: Vec<(String, String)>,
-    /// Seconds that could not be brought back now; None where there is to be no archive, or nobody could tell.
+    /// Seconds of recent history that cannot be restored; `None` if archiving is off or unknown.
     pub archive_behind_s: Option<u64>,
-    /// Seconds since the newest complete backup; None where there is none. Outer None: nobody could tell.
+    /// Age of the newest complete backup. `Some(None)`: no backup exists. `None`: unknown.
     pub backup_age_s: Option<Option<u64>>,
-    /// The first line of the audit log that is not as it was written.
+    /// The first audit log line that fails verification.
     pub audit_broken_at: Option<u64>,
-    /// What is done by itself when a primary is dead.
+    /// The failover policy.
     pub failover: String,
     /// Restarts and changes of primary since the previous check for alarms.
     pub events: crate::alarms::events::Events,
 }
 
-/// A shard.
+/// Facts about a shard.
 #[derive(Clone, Debug, Default)]
 pub struct ShardFacts {
-    /// Its name.
+    /// Shard name.
     pub name: String,
     /// `serving`, `joining`, `draining` or `computing`.
     pub state: String,
-    /// How many replicas it has.
+    /// Number of replicas.
     pub replicas: usize,
-    /// Its primary is being replaced.
+    /// Describes the failover or switchover in progress, if any.
     pub handover: Option<String>,
 }
 
-/// A server.
+/// Facts about a database server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerFacts {
-    /// Its shard.
+    /// Name of the server's shard.
     pub shard: String,
     /// Whether it is the shard's primary.
     pub primary: bool,
-    /// `host:port`.
+    /// Address, as `host:port`.
     pub place: String,
-    /// Its zone.
+    /// The server's zone, if it has one.
     pub zone: Option<String>,
-    /// Why it does not answer.
+    /// Why the server is unreachable; `None` if it responds.
     pub problem: Option<String>,
-    /// Its global variables, in lower case.
+    /// Global variables, by lowercase name.
     pub variables: BTreeMap<String, String>,
-    /// Its global status, in lower case.
+    /// Global status variables, by lowercase name.
     pub status: BTreeMap<String, String>,
-    /// How far its clock is ahead of ours, in milliseconds, beyond what the way there may have taken.
+    /// Milliseconds by which its clock is ahead of ours, beyond what network latency explains.
     pub clock_ahead_ms: Option<i64>,
-    /// The disk that its data is on.
+    /// The disk that holds the data directory.
     pub disk: Option<DiskFacts>,
-    /// For how many days that lasts; None when nobody can tell, or for years.
+    /// Forecast days until the disk is full; `None` if unknown or years away.
     pub disk_days_left: Option<u64>,
-    /// Its replication, if it has any.
+    /// Replication status; `None` if replication is not configured.
     pub replication: Option<ReplicationFacts>,
-    /// How long its oldest transaction has been open.
+    /// Age of the oldest open transaction, in seconds.
     pub oldest_transaction_s: Option<u64>,
-    /// Its accounts.
+    /// The server's accounts.
     pub accounts: Vec<AccountFacts>,
-    /// Its tables, without those of the server itself.
+    /// The server's tables, excluding system tables.
     pub tables: Vec<ServerTable>,
-    /// Whether these are all: it was asked, and has no more than are read.
+    /// Whether `tables` is complete: it was collected and did not exceed the limit.
     pub tables_whole: bool,
-    /// The indexes of these.
+    /// The indexes of `tables`.
     pub indexes: Vec<ServerIndex>,
-    /// Indexes that were used since it started; None when it does not count.
+    /// Indexes used since startup, as database, table and index; `None` if usage is not tracked.
     pub used_indexes: Option<Vec<[String; 3]>>,
 }
 
-/// A disk.
+/// Capacity of a disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskFacts {
     /// Free bytes.
     pub free: u64,
-    /// All bytes.
+    /// Total bytes.
     pub size: u64,
 }
 
-/// A replica's view of its primary.
+/// Replication status of a replica.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationFacts {
-    /// Whether it receives and applies.
+    /// Whether both the I/O thread and the SQL thread are running.
     pub runs: bool,
-    /// How far it is behind.
+    /// Replication lag, in seconds.
     pub lag_s: Option<u64>,
-    /// Its last error.
+    /// The last replication error.
     pub error: String,
 }
 
-/// An account of a server.
+/// An account on a database server.
 #[derive(Clone, Debug, Default)]
 pub struct AccountFacts {
-    /// Its name.
+    /// User name.
     pub user: String,
-    /// Where it may come from.
+    /// Host pattern.
     pub host: String,
-    /// Whether it gets in with a password or by a proof of another kind.
+    /// Whether login requires a password or another form of authentication.
     pub guarded: bool,
-    /// Whether it may do everything.
+    /// Whether the account has the SUPER privilege.
     pub mighty: bool,
 }
 
 /// A table on a server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerTable {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub name: String,
-    /// Its engine.
+    /// Storage engine.
     pub engine: String,
-    /// Rows, by the server's estimate.
+    /// Number of rows, as estimated by the server.
     pub rows: u64,
     /// Bytes of data and indexes.
     pub bytes: u64,
-    /// The next number that the server itself would give out.
+    /// The server's own next AUTO_INCREMENT value.
     pub next_number: Option<u64>,
-    /// A sum over its columns, which is the same where these are.
+    /// Checksum of the column definitions.
     pub columns: String,
-    /// A sum over its columns' collations, as [`collation_sum`] computes it.
+    /// Checksum of the column collations, as [`collation_sum`] computes it.
     pub collations: u64,
 }
 
@@ -165,36 +165,36 @@ pub fn collation_sum(columns: &[shardline_model::catalog::Column]) -> u64 {
 /// An index on a server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerIndex {
-    /// Its table's database.
+    /// Database name.
     pub database: String,
-    /// Its table.
+    /// Table name.
     pub table: String,
-    /// Its name.
+    /// Index name.
     pub name: String,
-    /// Whether values are unique.
+    /// Whether the index is unique.
     pub unique: bool,
-    /// `BTREE` ...
+    /// Index type, such as `BTREE`.
     pub kind: String,
-    /// Its columns, with the length of a part behind them.
+    /// Column names, each followed by its prefix length if it has one.
     pub columns: Vec<String>,
 }
 
-/// A table by the catalog.
+/// A table in the catalog.
 #[derive(Clone, Debug, Default)]
 pub struct TableFacts {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub name: String,
-    /// Whether its rows are spread by a key.
+    /// Whether the table is sharded.
     pub sharded: bool,
     /// Whether it is a view.
     pub view: bool,
     /// The columns of its shard key.
     pub shard_key: Vec<String>,
-    /// The shards that have it.
+    /// Names of the shards that store the table.
     pub shards: Vec<String>,
-    /// The type of the column that numbers are given out for.
+    /// The AUTO_INCREMENT column, if any.
     pub numbered: Option<NumberedColumn>,
     /// The [`collation_sum`] of its columns.
     pub collations: u64,
@@ -202,151 +202,151 @@ pub struct TableFacts {
     pub lacks_definer: bool,
     /// Whether it has a primary key.
     pub primary_key: bool,
-    /// Whether rows or its definition are on their way.
+    /// Whether a data move, a schema change, or adding or removing a shard is in progress.
     pub moving: bool,
 }
 
 /// An AUTO_INCREMENT column.
 #[derive(Clone, Debug, Default)]
 pub struct NumberedColumn {
-    /// Its name.
+    /// Column name.
     pub name: String,
-    /// Its type, in lower case.
+    /// Column type, in lowercase.
     pub column_type: String,
 }
 
-/// A job.
+/// Facts about a job.
 #[derive(Clone, Debug, Default)]
 pub struct JobFacts {
-    /// Its number.
+    /// Job id.
     pub id: u64,
-    /// What it does.
+    /// Summary of what the job does.
     pub summary: String,
-    /// How far it is.
+    /// Current phase.
     pub phase: String,
-    /// How long ago it was made.
+    /// Seconds since the job was created.
     pub age_s: u64,
-    /// What went wrong last.
+    /// The last error; empty if there is none.
     pub error: String,
 }
 
-/// A metadata node.
+/// Facts about a metadata node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeFacts {
-    /// Its id.
+    /// Node id.
     pub id: u64,
-    /// Its address.
+    /// Network address.
     pub address: String,
-    /// Its zone.
+    /// The node's zone, if it has one.
     pub zone: Option<String>,
-    /// Entries of the log that it lacks, as far as the leader knows.
+    /// Number of Raft log entries that the node lags by, according to the leader.
     pub behind: Option<u64>,
 }
 
-/// A proxy.
+/// Facts about a proxy.
 #[derive(Clone, Debug, Default)]
 pub struct ProxyFacts {
-    /// Its id.
+    /// Proxy id.
     pub id: String,
-    /// Where it listens.
+    /// Listen address.
     pub address: String,
-    /// Its version.
+    /// Shardline version.
     pub version: String,
-    /// Since its lease was renewed.
+    /// Milliseconds since the last lease renewal.
     pub renewed_ms_ago: Option<u64>,
 }
 
-/// A transaction over several shards.
+/// Facts about a distributed transaction.
 #[derive(Clone, Debug, Default)]
 pub struct TransactionFacts {
-    /// Its name.
+    /// Transaction id.
     pub xid: String,
     /// `open`, `preparing`, `undecided`, `stuck` or `violation`.
     pub state: String,
-    /// How old it is.
+    /// Age, in seconds.
     pub age_s: u64,
-    /// What it waits for.
+    /// What the transaction is waiting for.
     pub waits_for: String,
 }
 
-/// What statements cost, as the proxy of this process saw it.
+/// Statement statistics, as recorded by this process's proxy.
 #[derive(Clone, Debug, Default)]
 pub struct StatementFacts {
-    /// The dearest digests.
+    /// The most expensive digests.
     pub digests: Vec<DigestFacts>,
-    /// Statements of the last minute.
+    /// Number of statements in the last minute.
     pub minute: u64,
-    /// Those that failed.
+    /// Number of failed statements in the last minute.
     pub minute_errors: u64,
-    /// Those that were slow.
+    /// Number of slow statements in the last minute.
     pub minute_slow: u64,
-    /// Of a hundred statements of the last minute all but one took no longer, in the worst of its seconds.
+    /// The highest per-second p99 latency in the last minute, in milliseconds.
     pub minute_p99_ms: u64,
 }
 
-/// Statements that differ in values alone.
+/// Statistics of one digest: statements that differ only in their literals.
 #[derive(Clone, Debug, Default)]
 pub struct DigestFacts {
-    /// Its name.
+    /// Digest id.
     pub id: String,
-    /// How often it ran.
+    /// Number of executions.
     pub calls: u64,
-    /// How often it failed.
+    /// Number of failed executions.
     pub errors: u64,
-    /// Of a hundred calls all but one took no longer.
+    /// p99 latency, in milliseconds.
     pub p99_ms: u64,
-    /// Calls on more than one shard.
+    /// Number of cross-shard executions.
     pub several_shards: u64,
 }
 
-/// A certificate.
+/// Facts about a TLS certificate.
 #[derive(Clone, Debug, Default)]
 pub struct CertificateFacts {
-    /// Whose it is.
+    /// Identifies the certificate in findings.
     pub name: String,
-    /// When it ends, in seconds since 1970; None when that cannot be read.
+    /// Expiry time, in Unix seconds; `None` if it cannot be read.
     pub until_unix_s: Option<u64>,
 }
 
 impl ServerFacts {
-    /// Its shard and place.
+    /// The display name: shard name and address.
     pub fn name(&self) -> String {
         format!("{} {}", self.shard, self.place)
     }
 
-    /// A variable's value.
+    /// The value of a global variable.
     pub fn variable(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str)
     }
 
-    /// The same as a number.
+    /// The value of a numeric global variable.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.variable(name)?.parse().ok()
     }
 
-    /// A counter of its status.
+    /// The value of a numeric status variable.
     pub fn counter(&self, name: &str) -> Option<u64> {
         self.status.get(name)?.parse().ok()
     }
 
-    /// Whether a switch is on.
+    /// The value of a boolean global variable.
     pub fn is_on(&self, name: &str) -> Option<bool> {
         self.variable(name).map(|value| value.eq_ignore_ascii_case("on") || value == "1")
     }
 }
 
 impl Facts {
-    /// Servers that answer.
+    /// The reachable servers.
     pub fn answering(&self) -> impl Iterator<Item = &ServerFacts> {
         self.servers.iter().filter(|server| server.problem.is_none())
     }
 
-    /// Primaries that answer.
+    /// The reachable primaries.
     pub fn primaries(&self) -> impl Iterator<Item = &ServerFacts> {
         self.answering().filter(|server| server.primary)
     }
 
-    /// A table by the catalog.
+    /// Looks up a table in the catalog.
     pub fn table(&self, database: &str, name: &str) -> Option<&TableFacts> {
         self.tables.iter().find(|table| table.database == database && table.name == name)
     }

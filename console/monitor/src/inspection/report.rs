@@ -1,5 +1,5 @@
-//! What an inspection has found, and what two of them tell apart. A report is kept in the catalog: it is
-//! compact, and its size is bounded.
+//! Inspection reports and their comparison. Reports are stored in the catalog, so they are compact
+//! and bounded in size.
 
 use super::{
     Facts,
@@ -10,80 +10,80 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Findings of one check that are told one by one.
+/// Maximum number of findings listed per check.
 const OF_A_CHECK_MAX: usize = 50;
-/// The longest text of a finding, in bytes.
+/// Maximum length of a finding's subject or evidence, in bytes.
 const TEXT_BYTES_MAX: usize = 400;
-/// The texts of all findings of a report, in bytes.
+/// Maximum total size of a report's findings, in bytes.
 const REPORT_BYTES_MAX: usize = 64 << 10;
 
-/// Something that is not as it should be.
+/// A problem found by an inspection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// The check that found it.
+    /// Id of the check that found the problem.
     pub check: String,
-    /// How bad it is.
+    /// Severity.
     pub level: Level,
-    /// What is wrong; absent in what is kept.
+    /// Localized description of the problem. Not stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub title: String,
-    /// Where: a server, a table, a job.
+    /// The affected object, such as a server, a table or a job.
     pub subject: String,
-    /// What was seen.
+    /// The observed values.
     pub evidence: String,
-    /// What comes of it; absent in what is kept.
+    /// Localized consequences of the problem. Not stored.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub impact: String,
-    /// What mends it.
+    /// The suggested fix.
     pub fix: Fix,
 }
 
-/// What an inspection has found.
+/// The result of an inspection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Report {
-    /// Its number.
+    /// Report id.
     pub id: u64,
-    /// When, in seconds since 1970.
+    /// Time of the inspection, in Unix seconds.
     pub unix_s: u64,
-    /// The cluster's name.
+    /// Cluster name.
     pub cluster: String,
-    /// The version of whoever inspected.
+    /// Shardline version of the process that ran the inspection.
     pub version: String,
-    /// How many checks were made.
+    /// Number of checks run.
     pub checks: u64,
-    /// How many servers answered.
+    /// Number of servers that responded.
     pub servers: u64,
-    /// What nobody could look at, and why.
+    /// What could not be inspected, and why.
     pub unseen: Vec<String>,
-    /// The findings, the worst first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
-    /// How many more there are, by check.
+    /// Number of findings omitted from the list, by check id.
     pub left_out: BTreeMap<String, u64>,
 }
 
-/// What has changed from one report to another.
+/// The changes between two inspection reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
-    /// The number of the older one.
+    /// Id of the older report.
     pub from: u64,
-    /// The number of the newer one.
+    /// Id of the newer report.
     pub to: u64,
-    /// Findings that only the newer one has.
+    /// Findings that are only in the newer report.
     pub appeared: Vec<Finding>,
-    /// Findings that only the older one has.
+    /// Findings that are only in the older report.
     pub gone: Vec<Finding>,
-    /// How many both have.
+    /// Number of findings in both reports.
     pub stayed: u64,
 }
 
-/// Makes checks: all, or those that are named.
+/// Runs the checks listed in `only`, or all checks if it is empty.
 ///
 /// # Errors
-/// There is no such check.
+/// A check id is unknown.
 pub fn inspect(facts: &Facts, only: &[String]) -> Result<Report, String> {
     if let Some(unknown) = only.iter().find(|id| checks::named(id).is_none()) {
-        return Err(format!("there is no check {unknown:?}"));
+        return Err(format!("unknown check {unknown:?}"));
     }
     let wanted = |check: &&Check| only.is_empty() || only.iter().any(|id| id == check.id);
     let mut report = Report {
@@ -118,7 +118,7 @@ impl Report {
         self.findings.extend(all.into_iter().take(OF_A_CHECK_MAX).map(finding));
     }
 
-    /// Counts what has no room any more, the least bad first.
+    /// Enforces the size limit by moving the least severe findings into `left_out`.
     fn fit(&mut self) {
         let size =
             |one: &Finding| one.subject.len() + one.evidence.len() + one.fix.text.len() + 120;
@@ -130,14 +130,14 @@ impl Report {
         }
     }
 
-    /// The same with titles and impacts.
+    /// Fills in the localized title and impact of each finding.
     #[must_use]
     pub fn told(mut self, language: Language) -> Self {
         self.findings.iter_mut().for_each(|finding| finding.tell(language));
         self
     }
 
-    /// Findings of a level, with those that were left out.
+    /// Counts the findings of a level, including omitted ones.
     pub fn count(&self, level: Level) -> u64 {
         let listed = self.findings.iter().filter(|finding| finding.level == level).count() as u64;
         let of_level = |id: &str| checks::named(id).is_some_and(|check| check.level == level);
@@ -145,12 +145,12 @@ impl Report {
         listed + more.sum::<u64>()
     }
 
-    /// The worst level that there is.
+    /// The highest severity among the findings.
     pub fn worst(&self) -> Option<Level> {
         self.findings.iter().map(|finding| finding.level).max()
     }
 
-    /// What a newer report has that this one had not, and the other way round.
+    /// Compares this report with a newer one.
     pub fn compare(&self, newer: &Report) -> Difference {
         fn keys(report: &Report) -> BTreeSet<(&str, &str)> {
             report.findings.iter().map(Finding::key).collect()
@@ -171,7 +171,7 @@ impl Report {
 }
 
 impl Difference {
-    /// The same with titles and impacts.
+    /// Fills in the localized title and impact of each finding.
     #[must_use]
     pub fn told(mut self, language: Language) -> Self {
         let all = self.appeared.iter_mut().chain(&mut self.gone);
@@ -181,12 +181,12 @@ impl Difference {
 }
 
 impl Finding {
-    /// What makes it the same one in another report.
+    /// Identifies the finding across reports.
     fn key(&self) -> (&str, &str) {
         (&self.check, &self.subject)
     }
 
-    /// Adds title and impact. A check that is not there any more has its id.
+    /// Fills in the localized title and impact. An unknown check gets its id as the title.
     pub fn tell(&mut self, language: Language) {
         let known = checks::named(&self.check);
         self.title = known.map_or(&*self.check, |one| one.title.in_language(language)).to_owned();

@@ -1,5 +1,5 @@
-//! Two people for a change, where the cluster wants that: what was asked for, and what the second one said. Whether a
-//! call is the one that was approved is for the API to tell.
+//! Two-person approval: stores the policy, the requests and their decisions. The API layer checks
+//! that a call matches the approved request.
 
 use super::AccessControl;
 use crate::control::keeping::{Kept, numbered};
@@ -12,67 +12,67 @@ use shardline_admin::{
 use shardline_base::unix_s;
 use shardline_model::access::Scope;
 
-/// There is one.
+/// Name of the single policy record.
 const POLICY_NAME: &str = "cluster";
 const REQUESTS: &str = "approval";
-/// What nobody answers, or nobody uses, is over after a day.
+/// A request expires if it is still unanswered or unused after this many seconds.
 const LIFE_S: u64 = 86_400;
-/// Requests that may be open at a time.
+/// Maximum number of open requests.
 const OPEN_MAX: usize = 100;
-/// Those that are kept, with the ones that are over.
+/// Maximum number of stored requests, including closed ones.
 const KEPT_MAX: usize = 200;
 
-/// Whether changes need two people.
+/// The two-person approval policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ApprovalPolicy {
-    /// Whether they do.
+    /// Whether changes require a second user's approval.
     pub required: bool,
 }
 
-/// How far a request has come.
+/// The state of an approval request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ApprovalState {
-    /// Nobody has answered.
+    /// Waiting for a decision.
     #[default]
     Waiting,
-    /// Whoever asked may do it, once.
+    /// Approved: the requester may run the change once.
     Approved,
-    /// They may not.
+    /// Rejected.
     Refused,
-    /// It was done.
+    /// The approved change was run.
     Used,
-    /// It was not answered or not used for a day.
+    /// Not answered or not used within 24 hours.
     Expired,
 }
 
-/// A change that somebody wants, and what somebody else says to it.
+/// A request for approval of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Approval {
-    /// Its number.
+    /// Approval id.
     pub id: u64,
-    /// Who asks.
+    /// User who requested the change.
     pub user: String,
-    /// The API's operation.
+    /// The `operationId` of the change.
     pub operation: String,
-    /// What it is done to.
+    /// Object that the change acts on.
     pub target: String,
-    /// What was sent, without secrets.
+    /// Request body, with secrets masked.
     pub detail: String,
-    /// When, in seconds since 1970.
+    /// Request time, in Unix seconds.
     pub asked_unix_s: u64,
-    /// How far it has come.
+    /// Current state.
     pub state: ApprovalState,
-    /// Who has answered.
+    /// User who approved or rejected the request.
     pub by: Option<String>,
 }
 
-/// As it is kept.
+/// The stored form of an approval request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Noted {
     approval: Approval,
-    /// The argon2id hash of the request: it may have passwords in it.
+    /// Hash of the request; argon2id because the request may contain passwords.
     request: String,
 }
 
@@ -91,7 +91,7 @@ impl Approval {
 }
 
 impl AccessControl {
-    /// Whether changes need two people.
+    /// Returns the two-person approval policy.
     pub fn approval_policy(&self) -> ApprovalPolicy {
         self.control
             .kept(APPROVAL_POLICY)
@@ -101,10 +101,10 @@ impl AccessControl {
             .unwrap_or_default()
     }
 
-    /// Wants two people for changes, or does not any more.
+    /// Enables or disables two-person approval.
     ///
     /// # Errors
-    /// Nobody but the caller could approve anything, or the catalog does not take it.
+    /// No other user could approve changes, or the catalog rejects the change.
     pub async fn set_approval_policy(
         &self,
         policy: ApprovalPolicy,
@@ -115,9 +115,9 @@ impl AccessControl {
             !user.disabled && user.name != caller && user.role.scopes().contains(&Scope::Change)
         });
         if policy.required && other.is_none() {
-            let message = "nobody else could approve anything";
+            let message = "cannot enable two-person approval: no other user can approve changes";
             return Err(OperationError::precondition("alone", message)
-                .hint("add somebody first: shardline user add NAME --role dba"));
+                .hint("add one first: shardline user add NAME --role dba"));
         }
         let old = self
             .control
@@ -138,12 +138,12 @@ impl AccessControl {
         all
     }
 
-    /// What was asked for, the newest first.
+    /// Lists approval requests, newest first.
     pub fn approvals(&self) -> Vec<Approval> {
         self.noted_approvals().into_iter().rev().map(|kept| kept.value.approval).collect()
     }
 
-    /// Open requests of somebody for an operation, each with the hash of what was sent.
+    /// Returns a user's open requests for an operation, each with its request hash.
     pub fn open_approvals(&self, user: &str, operation: &str) -> Vec<(Approval, String)> {
         let all = self.noted_approvals().into_iter().map(|kept| kept.value);
         let own = all.filter(|noted| {
@@ -153,7 +153,7 @@ impl AccessControl {
         own.map(|noted| (noted.approval, noted.request)).collect()
     }
 
-    /// Notes a request; its number.
+    /// Stores a new approval request and returns its id.
     pub async fn ask_approval(
         &self,
         approval: Approval,
@@ -161,9 +161,9 @@ impl AccessControl {
     ) -> Result<u64, OperationError> {
         let all = self.noted_approvals();
         if all.iter().filter(|kept| kept.value.approval.is_open()).count() >= OPEN_MAX {
-            let message = format!("{OPEN_MAX} changes wait for approval");
+            let message = format!("the limit of {OPEN_MAX} open approval requests is reached");
             return Err(OperationError::precondition("limit", message)
-                .hint("answer some: shardline approval list"));
+                .hint("approve or refuse some: shardline approval list"));
         }
         let over = all.iter().filter(|kept| !kept.value.approval.is_open());
         for old in over.take((all.len() + 1).saturating_sub(KEPT_MAX)) {
@@ -175,10 +175,10 @@ impl AccessControl {
         Ok(id)
     }
 
-    /// A request by its number.
+    /// Returns an approval request.
     ///
     /// # Errors
-    /// There is none.
+    /// The request does not exist.
     pub fn approval(&self, id: u64) -> Result<Approval, OperationError> {
         self.noted_approval(id).map(|kept| kept.value.approval)
     }
@@ -186,14 +186,14 @@ impl AccessControl {
     fn noted_approval(&self, id: u64) -> Result<Kept<Noted>, OperationError> {
         let found = self.noted_approvals().into_iter().find(|kept| kept.value.approval.id == id);
         found.ok_or_else(|| {
-            OperationError::not_found("approval", id).hint("shardline approval list shows them")
+            OperationError::not_found("approval", id).hint("run `shardline approval list`")
         })
     }
 
-    /// Answers a request for somebody who did not ask.
+    /// Approves or rejects another user's request.
     ///
     /// # Errors
-    /// It is the caller's own, or was answered.
+    /// The request is the caller's own, or is no longer pending.
     pub async fn answer_approval(
         &self,
         id: u64,
@@ -203,11 +203,11 @@ impl AccessControl {
         let kept = self.noted_approval(id)?;
         let Noted { approval, request } = kept.value;
         if approval.user == by {
-            let message = format!("{by} has asked for it: another person answers");
+            let message = format!("{by} made this request, so another user must decide on it");
             return Err(OperationError::new(Problem::Forbidden, "own_request", message));
         }
         if approval.state != ApprovalState::Waiting {
-            let message = format!("approval {id} does not wait for an answer any more");
+            let message = format!("approval {id} is no longer pending");
             return Err(OperationError::precondition("answered", message));
         }
         let approval = Approval { state, by: Some(by.to_owned()), ..approval };
@@ -216,7 +216,7 @@ impl AccessControl {
         Ok(noted.approval)
     }
 
-    /// Takes an approval for a change that begins, or gives it back when that came to nothing.
+    /// Marks an approval as used when its change starts, or as approved again if that fails.
     pub async fn turn_approval(
         &self,
         id: u64,
@@ -225,7 +225,7 @@ impl AccessControl {
     ) -> Result<(), OperationError> {
         let mut kept = self.noted_approval(id)?;
         if kept.value.approval.state != from {
-            let message = format!("approval {id} is of no use any more");
+            let message = format!("approval {id} is no longer valid");
             return Err(OperationError::precondition("answered", message));
         }
         kept.value.approval.state = to;

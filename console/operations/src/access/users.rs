@@ -1,4 +1,4 @@
-//! Users of the console, tokens, and the log of what was done, in the catalog.
+//! Console users, API tokens and the audit log, all stored in the catalog.
 
 use super::AccessControl;
 use shardline_admin::error::OperationError;
@@ -10,28 +10,28 @@ use shardline_model::{
 use std::sync::Arc;
 
 impl AccessControl {
-    /// Who may do what, as it is now.
+    /// Returns the current users, tokens and audit log.
     pub fn access(&self) -> Arc<Access> {
         self.control.meta.catalog().access.clone()
     }
 
-    /// The version of all that plans depend on.
+    /// Returns the last catalog epoch that affects plans.
     pub fn plans_epoch(&self) -> u64 {
         self.control.meta.catalog().planned.0
     }
 
-    /// Adds or replaces a user; the version that did it.
+    /// Adds or replaces a user, and returns the epoch of the change.
     ///
     /// # Errors
-    /// The catalog does not take it.
+    /// The catalog rejects the change.
     pub async fn put_user(&self, user: ConsoleUser) -> Result<Epoch, OperationError> {
         self.control.propose(Change::PutConsoleUser(user)).await.map(|applied| applied.epoch)
     }
 
-    /// Removes a user with the user's tokens.
+    /// Removes a user and the user's tokens.
     ///
     /// # Errors
-    /// There is no such user.
+    /// The user does not exist.
     pub async fn drop_user(&self, name: &str) -> Result<(), OperationError> {
         self.control.propose(Change::DropConsoleUser { name: name.to_owned() }).await.map(|_| ())
     }
@@ -39,23 +39,23 @@ impl AccessControl {
     /// Adds a token.
     ///
     /// # Errors
-    /// The catalog does not take it.
+    /// The catalog rejects the change.
     pub async fn put_token(&self, token: ApiToken) -> Result<(), OperationError> {
         self.control.propose(Change::PutToken(token)).await.map(|_| ())
     }
 
-    /// Ends a token.
+    /// Revokes a token.
     ///
     /// # Errors
-    /// There is no such token.
+    /// The token does not exist.
     pub async fn drop_token(&self, id: &str) -> Result<(), OperationError> {
         self.control.propose(Change::DropToken { id: id.to_owned() }).await.map(|_| ())
     }
 
-    /// Notes what somebody did.
+    /// Appends an entry to the audit log.
     ///
     /// # Errors
-    /// The catalog cannot be reached.
+    /// The metadata service is unreachable.
     pub async fn note(&self, note: AuditNote) -> Result<(), OperationError> {
         self.control.propose(Change::NoteAudit(note)).await.map(|_| ())
     }

@@ -1,5 +1,5 @@
-//! Makes the steps of a plan, one after the other. Each is one change of the catalog, or one operation that has its
-//! own way back; right before each the plan is made anew, so that nothing is done that was not looked at.
+//! Executes a configuration plan in order. Each step is one catalog change or one operation with
+//! its own rollback. The plan is recomputed before each step, so no unreviewed change is made.
 
 use super::{
     Configuring,
@@ -28,56 +28,56 @@ use shardline_model::{
 use shardline_proxy::error::SqlError;
 use std::sync::Arc;
 
-/// What is to be applied.
+/// A request to apply a configuration.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApplyRequest {
-    /// What is wanted.
+    /// Desired configuration.
     pub config: ConfigRequest,
-    /// The steps that were looked at. When others would be made by now, nothing is done.
+    /// The reviewed steps. If the current plan differs from them, nothing is applied.
     pub seen: Option<Vec<Step>>,
-    /// Steps that move data begin too, as jobs.
+    /// Also start the steps that move data, as jobs.
     pub move_data: bool,
-    /// Why, for the history.
+    /// Reason for the change, stored in the history.
     pub message: String,
 }
 
-/// What was done. An error in place of it means that nothing was.
+/// The result of applying a configuration. An error response means that nothing was changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ApplyView {
-    /// The version of the history; None when there was nothing to do.
+    /// Version added to the history; null if there was nothing to do.
     pub version: Option<u64>,
-    /// Steps that were made.
+    /// Steps that were applied.
     pub done: Vec<Step>,
-    /// The one that failed, after others were made.
+    /// The step that failed, if one did after others were applied.
     pub failed: Option<FailedStep>,
-    /// Steps that were not made: those after a failure, and those that somebody else makes.
+    /// Steps not applied: those after a failure, and those that must be run separately.
     pub left: Vec<Step>,
-    /// Jobs that have begun.
+    /// Ids of the jobs that were started.
     pub jobs: Vec<u64>,
 }
 
-/// A step that was not made, and why.
+/// A step that failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FailedStep {
-    /// What was to be done.
+    /// The step.
     pub step: Step,
-    /// Why it was not.
+    /// Why the step failed.
     pub error: OperationError,
 }
 
 impl Configuring {
-    /// Applies a file, or goes back to a version.
+    /// Applies a file, or reverts to an earlier version.
     ///
     /// # Errors
-    /// Nothing was changed: the file is wrong, the plan is out of date, or the first step failed.
+    /// The file is invalid, the plan is stale, or the first step failed. Nothing was changed.
     pub async fn apply_config(
         &self,
         request: &ApplyRequest,
         user: &str,
     ) -> Result<ApplyView, OperationError> {
         let _alone = self.applying.try_lock().map_err(|_| {
-            OperationError::precondition("busy", "another configuration is being applied here")
+            OperationError::precondition("busy", "another apply is running in this process")
         })?;
         let catalog = self.control.catalog();
         let wanted = self.wanted(&catalog, &request.config)?;
@@ -121,15 +121,15 @@ impl Configuring {
         Ok(view)
     }
 
-    /// Makes what belongs to one change; the job that it began.
+    /// Applies the steps that form one change, and returns the ids of any jobs started.
     async fn make(&self, wanted: &Wanted, unit: &[Step]) -> Result<Vec<u64>, OperationError> {
         let Some(step) = unit.first() else { return Ok(Vec::new()) };
         let catalog = self.control.catalog();
-        // Rows are evened out after the shards have come, which is what that step was planned for.
+        // Not rechecked: balancing is planned to run after the new shards have been added.
         if step.kind != Kind::Data {
             let now = wanted.steps(&catalog)?;
             if let Some(step) = unit.iter().find(|step| !now.iter().any(|one| one.is_same(step))) {
-                let message = format!("somebody else has changed it meanwhile: {}", step.line());
+                let message = format!("a concurrent change affects this step: {}", step.line());
                 return Err(OperationError::precondition("changed_meanwhile", message));
             }
         }
@@ -167,7 +167,7 @@ impl Configuring {
         Ok(Vec::new())
     }
 
-    /// Steps that copy or move rows.
+    /// Applies a step that copies or moves rows.
     async fn move_data(
         &self,
         wanted: &Wanted,
@@ -215,14 +215,14 @@ impl Configuring {
             | Kind::User
             | Kind::Database
             | Kind::Rule => {
-                let message = format!("a person does this: {}", step.line());
+                let message = format!("this step must be done manually: {}", step.line());
                 Err(OperationError::precondition("by_hand", message))
             }
         }
     }
 }
 
-/// The request for a shard of the file.
+/// Builds the request that adds a shard declared in the file.
 fn new_shard(wanted: &Wanted, name: &str) -> AddRequest {
     let name = name.to_owned();
     let spec = match wanted.file.shards.as_ref().map(|shards| &shards.value) {
@@ -247,7 +247,7 @@ fn user_change(wanted: &Wanted, catalog: &Catalog, step: &Step) -> Result<Change
     let spec = spec.ok_or_else(|| OperationError::usage(format!("the file has no user {name}")))?;
     let written = &spec.value;
     let mut spec = seed::of_user(&name, written);
-    // An export says of everybody who may not do everything what he may.
+    // An export lists privileges only for users who do not have all of them.
     if wanted.whole && spec.rights.is_none() {
         spec.rights = Some(Rights::all());
     }
@@ -263,7 +263,7 @@ fn statement_failed(error: SqlError) -> OperationError {
     OperationError::precondition("statement", error.message_text())
 }
 
-/// Steps that are one change together: all rules are, and all that proxies follow.
+/// Groups steps into catalog changes: all rules form one, as do all limits and settings.
 fn units(steps: Vec<Step>) -> Vec<Vec<Step>> {
     let together = |one: &Step, other: &Step| match (one.kind, other.kind) {
         (Kind::Rule, Kind::Rule) => true,
@@ -280,7 +280,7 @@ fn units(steps: Vec<Step>) -> Vec<Vec<Step>> {
     units
 }
 
-/// Refuses a plan when other steps would be made by now.
+/// Fails if the steps to apply differ from the reviewed ones.
 fn check_seen(
     now: &[Step],
     seen: &[Step],
@@ -292,15 +292,15 @@ fn check_seen(
     };
     let (now, seen) = (mine(now), mine(seen));
     let lacks = |steps: &[Step], step: &Step| !steps.iter().any(|one| one.is_same(step));
-    let new = now.iter().find(|step| lacks(&seen, step)).map(|step| ("to be done", step));
-    let gone = seen.iter().find(|step| lacks(&now, step)).map(|step| ("out of date", step));
+    let new = now.iter().find(|step| lacks(&seen, step)).map(|step| ("new", step));
+    let gone = seen.iter().find(|step| lacks(&now, step)).map(|step| ("obsolete", step));
     let Some((what, step)) = gone.or(new) else { return Ok(()) };
     let message = format!(
-        "the plan is out of date: the catalog is version {epoch} by now, and this is {what}: {}",
+        "the plan is out of date: at catalog version {epoch}, this step is {what}: {}",
         step.line()
     );
     Err(OperationError::new(Problem::Stale, "stale_plan", message)
-        .hint("make a new one: shardline plan -f cluster.yaml"))
+        .hint("create a new plan: shardline plan -f cluster.yaml"))
 }
 
 #[cfg(test)]
@@ -329,7 +329,7 @@ mod tests {
         assert_eq!((error.problem, error.code.as_str()), (Problem::Stale, "stale_plan"));
         assert!(check_seen(&[], &seen, false, 7).is_err(), "somebody has done it");
         assert!(check_seen(&seen, &[], false, 7).is_err(), "there is more to do");
-        // What this apply does not make may change.
+        // Steps that this apply does not run may change.
         let table = [step(Kind::Table, "a.b", "BROADCAST").by(By::Move, "ALTER TABLE", "")];
         assert_eq!(check_seen(&table, &[], false, 7), Ok(()));
         assert!(check_seen(&table, &[], true, 7).is_err());

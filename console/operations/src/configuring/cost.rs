@@ -1,5 +1,5 @@
-//! What steps cost: rows and bytes as the servers guess them. A server that does not answer leaves its step
-//! without a cost; no step is held up by it.
+//! Estimates the rows and bytes that each step moves, from server statistics. If a server does not
+//! respond, its step gets no estimate but is not blocked.
 
 use super::Configuring;
 use crate::ShardView;
@@ -11,11 +11,11 @@ use shardline_model::catalog::{Catalog, TableKind};
 use shardline_rebalancer::plan::plan_document::minutes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Rows and bytes, where they are known.
+/// Rows and bytes; `None` if unknown.
 type Size = Option<(u64, u64)>;
 
 impl Configuring {
-    /// Adds what each step moves.
+    /// Sets the cost estimate of each step.
     pub(crate) async fn add_costs(&self, catalog: &Catalog, steps: &mut [Step]) {
         let is = |step: &Step, kind: Kind| step.kind == kind;
         let adds_shard = |step: &Step| is(step, Kind::Shard) && step.sign == Sign::Add;
@@ -68,14 +68,14 @@ fn sum(one: Size, other: Size) -> Size {
     one.zip(other).map(|((rows, bytes), more)| (rows + more.0, bytes + more.1))
 }
 
-/// The step's name begins with the shard's.
+/// Returns the size of the shard named by the first word of a step's name.
 fn of_shard(shards: &[ShardView], name: &str) -> Size {
     let name = name.split(' ').next().unwrap_or_default();
     let found = shards.iter().find(|shard| shard.name.eq_ignore_ascii_case(name))?;
     found.rows.zip(found.bytes)
 }
 
-/// What goes to so many more shards when all are to have the same.
+/// Returns the amount of data that balancing moves to `added` new shards.
 fn evened(shards: &[ShardView], added: usize) -> Size {
     let all = shards.iter().map(|shard| shard.rows.zip(shard.bytes)).fold(Some((0, 0)), sum)?;
     let (added, count) = (added as u64, (shards.len() + added).max(1) as u64);

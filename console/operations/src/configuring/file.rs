@@ -1,6 +1,6 @@
-//! The cluster's configuration as one file: exported from the catalog, planned, applied, and kept version by version.
-//! The catalog is the truth. What is wanted is compared with it by `config::planner`, which is pure; here is
-//! what asks, what costs, and what does it.
+//! Declarative configuration: exports, plans, applies and versions `cluster.yaml`.
+//! The catalog is the source of truth. A pure planner compares it with the desired configuration;
+//! this module supplies the planner's inputs, estimates costs and executes the steps.
 
 use super::Configuring;
 use schemars::JsonSchema;
@@ -14,50 +14,50 @@ use shardline_config::{
 use shardline_model::catalog::Catalog;
 use std::{collections::BTreeMap, path::Path};
 
-/// The longest file, in bytes.
+/// Maximum file size, in bytes.
 const YAML_BYTES_MAX: usize = 4 << 20;
 
-/// What is wanted: a file, or a version to go back to.
+/// The desired configuration: a file, or an earlier version to revert to.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConfigRequest {
-    /// The text of a `cluster.yaml`.
+    /// Contents of a `cluster.yaml`.
     pub yaml: Option<String>,
-    /// A version of the history, in place of a text.
+    /// Version from the history to revert to, instead of `yaml`.
     pub version: Option<u64>,
-    /// What `${NAME}` in the text stands for. Nothing is read from the server's own environment.
+    /// Values for `${NAME}` references. The server's own environment is never read.
     pub variables: BTreeMap<String, String>,
-    /// The texts of each `password_file`, by its path.
+    /// Contents of each `password_file`, by path.
     pub password_files: BTreeMap<String, String>,
-    /// What the file does not name goes.
+    /// Delete objects that are not in the file.
     pub prune: bool,
 }
 
-/// What would be done.
+/// The planned changes for a configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigPlan {
-    /// The catalog's version that it was made for.
+    /// Catalog version that the plan is based on.
     pub epoch: u64,
-    /// The steps, in order.
+    /// Steps, in execution order.
     pub steps: Vec<Step>,
 }
 
-/// The configuration as it is.
+/// The current configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConfigView {
-    /// `cluster.yaml`.
+    /// Always `cluster.yaml`.
     pub format: String,
-    /// The text.
+    /// The configuration, as YAML.
     pub text: String,
-    /// The catalog's version.
+    /// Catalog version.
     pub epoch: u64,
-    /// The last version of the history.
+    /// Latest version in the history; null if the history is empty.
     pub version: Option<u64>,
-    /// What was changed since then by statements, commands and the console.
+    /// Changes made since that version through SQL, the CLI or the console.
     pub drift: Vec<Step>,
 }
 
-/// A request that was read.
+/// A parsed configuration request.
 pub(crate) struct Wanted {
     pub(crate) file: ClusterFile,
     prune: bool,
@@ -77,10 +77,10 @@ impl Wanted {
 }
 
 impl Configuring {
-    /// The configuration of now, and what has changed since the last version.
+    /// Exports the current configuration and its drift since the last version.
     ///
     /// # Errors
-    /// The catalog has a rule that the file has no words for.
+    /// The catalog has a rule that `cluster.yaml` cannot express.
     pub fn config(&self) -> Result<ConfigView, OperationError> {
         let catalog = self.control.catalog();
         Ok(ConfigView {
@@ -97,10 +97,10 @@ impl Configuring {
             .map_err(|why| OperationError::failed("export", why))
     }
 
-    /// What would be done for a file or a version, and what it costs. Nothing is changed.
+    /// Plans the steps for a file or version and estimates their cost. Changes nothing.
     ///
     /// # Errors
-    /// The file is wrong, or there is no such version.
+    /// The file is invalid, or the version does not exist.
     pub async fn plan_config(&self, request: &ConfigRequest) -> Result<ConfigPlan, OperationError> {
         let catalog = self.control.catalog();
         let mut steps = self.wanted(&catalog, request)?.steps(&catalog)?;
@@ -122,21 +122,21 @@ impl Configuring {
             (None, Some(number)) => {
                 let version = super::versions::found(catalog, number)?;
                 let yaml = version.yaml.ok_or_else(|| {
-                    let message = format!("the text of version {number} was too long to be kept");
+                    let message = format!("the YAML of version {number} was too large to store");
                     OperationError::precondition("no_text", message)
                 })?;
                 let file = parsed(&yaml, &ConfigRequest::default())?;
                 Ok(Wanted { file, prune: true, whole: true, local })
             }
             (Some(_), Some(_)) | (None, None) => {
-                Err(OperationError::usage("give either yaml, or a version to go back to"))
+                Err(OperationError::usage("specify either yaml or a version to revert to"))
             }
         }
     }
 
-    /// What was changed since the last version, otherwise than by applying a file.
+    /// Returns the changes made since the last version other than by applying a file.
     pub(crate) fn drift(&self, catalog: &Catalog) -> Result<Vec<Step>, OperationError> {
-        // One that was broken off has no text: what it did counts as drift.
+        // An interrupted version has no YAML, so its changes count as drift.
         let mut versions = super::versions::all(catalog).into_iter().rev();
         let Some(last) = versions.find(|version| version.yaml.is_some()) else {
             return Ok(Vec::new());
@@ -148,16 +148,16 @@ impl Configuring {
     }
 }
 
-/// Reads a text; what it refers to is in the request.
+/// Parses the YAML, resolving variables and password files from the request.
 fn parsed(yaml: &str, request: &ConfigRequest) -> Result<ClusterFile, OperationError> {
     if yaml.len() > YAML_BYTES_MAX {
-        let message = format!("the file has more than {YAML_BYTES_MAX} bytes");
+        let message = format!("the file exceeds {YAML_BYTES_MAX} bytes");
         return Err(OperationError::usage(message));
     }
     let variable = |name: &str| request.variables.get(name).cloned();
     let file = |path: &Path| {
         let text = request.password_files.get(&*path.to_string_lossy()).cloned();
-        text.ok_or_else(|| "its text did not come with the request".to_owned())
+        text.ok_or_else(|| "its contents were not included in the request".to_owned())
     };
     let references = References { variable: &variable, file: &file };
     config::parse_with(yaml, &references).map_err(|fault| {

@@ -1,5 +1,5 @@
-//! The history of the configuration: each applied file is a version, with who, when, why, what it changed, and the
-//! whole text to go back to. What was changed otherwise in between is a version too. They are records of the catalog.
+//! Configuration history, stored as catalog records. Each apply adds a version with its user, time,
+//! message, steps and full YAML. Drift between two applies is recorded as a version too.
 
 use super::Configuring;
 use schemars::JsonSchema;
@@ -13,36 +13,35 @@ use shardline_model::{
     record::{RECORD_BYTES_MAX, Record},
 };
 
-/// The kind of the records.
 const KIND: &str = "config_version";
-/// Versions that are kept.
+/// Maximum number of versions retained.
 const VERSIONS_MAX: usize = 50;
-/// The bytes of all of them: records of other kinds need room too.
+/// Maximum total size of all versions, which leaves space for other kinds of records.
 const VERSIONS_BYTES_MAX: usize = 2 << 20;
-/// The longest message, in bytes.
+/// Maximum message length, in bytes.
 const MESSAGE_BYTES_MAX: usize = 1_024;
 
 /// A version of the configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ConfigVersion {
-    /// Its number.
+    /// Version number.
     pub version: u64,
-    /// When, in seconds since 1970.
+    /// Creation time, in Unix seconds.
     pub unix_s: u64,
-    /// Who; empty when it was not made by applying a file.
+    /// User who applied the file; empty if the version records drift.
     pub user: String,
-    /// Why.
+    /// Reason given for the change.
     pub message: String,
-    /// `applying`, `applied`, `partly` when a step failed, or `elsewhere` when it was not made by applying a file.
+    /// `applying`, `applied`, `partly` (a step failed) or `elsewhere` (not made by an apply).
     pub state: String,
-    /// What was changed.
+    /// Changes in this version.
     pub steps: Vec<Step>,
-    /// The whole configuration after it; None in lists, and when it was too long.
+    /// Full configuration at this version; null in lists, or if it was too large to store.
     pub yaml: Option<String>,
 }
 
-/// All versions, the oldest first.
+/// Returns all versions, oldest first.
 pub(super) fn all(catalog: &Catalog) -> Vec<ConfigVersion> {
     let records = catalog.records.get(KIND).into_iter().flatten();
     let mut all: Vec<_> = records.filter_map(|(name, record)| read(name, record)).collect();
@@ -52,37 +51,37 @@ pub(super) fn all(catalog: &Catalog) -> Vec<ConfigVersion> {
 
 fn read(name: &str, record: &Record) -> Option<ConfigVersion> {
     let version = name.parse().ok()?;
-    // What a newer program wrote may not be understood: its number still counts.
+    // A record from a newer build may not parse, but its number is still taken.
     let known: ConfigVersion = serde_json::from_str(&record.text).unwrap_or_default();
     Some(ConfigVersion { version, ..known })
 }
 
-/// One version.
+/// Looks up a version by number.
 pub(super) fn found(catalog: &Catalog, number: u64) -> Result<ConfigVersion, OperationError> {
     let found = all(catalog).into_iter().find(|version| version.version == number);
     found.ok_or_else(|| {
-        OperationError::not_found("version of the configuration", number)
-            .hint("shardline config history lists them")
+        OperationError::not_found("configuration version", number)
+            .hint("run `shardline config history`")
     })
 }
 
 impl Configuring {
-    /// All versions without their texts, the newest first.
+    /// Lists all versions without their YAML, newest first.
     pub fn config_versions(&self) -> Vec<ConfigVersion> {
         let all = all(&self.control.catalog()).into_iter().rev();
         all.map(|version| ConfigVersion { yaml: None, ..version }).collect()
     }
 
-    /// One version with its text.
+    /// Returns a version with its YAML.
     ///
     /// # Errors
-    /// There is none of that number.
+    /// The version does not exist.
     pub fn config_version(&self, number: u64) -> Result<ConfigVersion, OperationError> {
         found(&self.control.catalog(), number)
     }
 
-    /// Begins the next version: nobody else can begin the same one. What was changed since the last one
-    /// comes before it.
+    /// Claims the next version number exclusively. Any drift since the last version is first
+    /// recorded as a version of its own.
     pub(crate) async fn begin_version(
         &self,
         user: &str,
@@ -113,7 +112,7 @@ impl Configuring {
         Ok((next, written))
     }
 
-    /// Takes back a version that has changed nothing.
+    /// Deletes a version that changed nothing.
     pub(crate) async fn forget_version(
         &self,
         version: &ConfigVersion,
@@ -122,7 +121,7 @@ impl Configuring {
         self.control.forget(KIND, &version.version.to_string(), from).await
     }
 
-    /// Ends a version, and lets the oldest ones go.
+    /// Completes a version and prunes the oldest ones.
     pub(crate) async fn end_version(
         &self,
         version: &ConfigVersion,
@@ -159,7 +158,7 @@ impl Configuring {
     }
 }
 
-/// A version as text. The whole file goes first where it is too long for a record, then the steps.
+/// Serializes a version. To fit in a record, it drops the YAML first and then the steps.
 fn fitting(version: &ConfigVersion) -> Result<String, OperationError> {
     let text = |version: &ConfigVersion| {
         serde_json::to_string(version)

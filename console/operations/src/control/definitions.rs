@@ -1,5 +1,5 @@
-//! Definitions from one server to another that has none of its own yet: databases, tables without rows,
-//! views, triggers and routines. It may run again: what differs is made anew.
+//! Copies the schema (databases, empty tables, views, triggers and routines) to a new server.
+//! The copy can be repeated: objects that differ are re-created.
 
 use shardline_admin::{error::OperationError, server::Server};
 use shardline_model::{
@@ -8,17 +8,17 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// Views that name each other are tried so often.
+/// Maximum number of passes to create views that reference each other.
 const ROUNDS_MAX: usize = 64;
 
-/// Definitions by database and name.
+/// `CREATE` statements, by database and object name.
 type Definitions = BTreeMap<(String, String), String>;
 
-/// What has no rows: how it is listed, shown and dropped.
+/// A kind of schema object, with the SQL to list, show and drop it.
 struct Kind {
     word: &'static str,
     list: &'static str,
-    /// The column of SHOW CREATE that has the statement.
+    /// Index of the `SHOW CREATE` column that holds the statement.
     column: usize,
 }
 
@@ -58,8 +58,8 @@ const OTHERS: [Kind; 4] = [
     },
 ];
 
-/// Makes the definitions of the target those of the source. The target owns no rows; broadcast tables
-/// whose definition differs lose theirs there, and `true` says that this has happened.
+/// Makes the schema of the target, which owns no rows, match the source. Returns `true` if a
+/// broadcast table was changed, which loses its rows on the target.
 pub(crate) async fn bring(
     catalog: &Catalog,
     source: &mut Server,
@@ -90,7 +90,7 @@ pub(crate) async fn bring(
     Ok(lost)
 }
 
-/// The views and stored programs of these databases: kind, database, name and the statement that makes them.
+/// Returns the kind, database, name and `CREATE` statement of each view and stored program.
 pub(crate) async fn besides_tables(
     databases: &[String],
     server: &mut Server,
@@ -132,7 +132,7 @@ pub(crate) async fn refuse_other_databases(
         if !target.rows(&list).await?.is_empty() {
             return Err(OperationError::precondition(
                 "not_empty",
-                format!("the new server has a database {name} with tables that the cluster does not know"),
+                format!("the new server has tables in database {name}, unknown to the cluster"),
             )
             .hint("use an empty server"));
         }
@@ -140,7 +140,7 @@ pub(crate) async fn refuse_other_databases(
     Ok(())
 }
 
-/// The names of what had to be made or dropped.
+/// Copies the objects of one kind, and returns the names of those created or dropped.
 async fn bring_kind(
     kind: &Kind,
     databases: &[String],
@@ -176,7 +176,7 @@ async fn bring_kind(
         missing = left;
         match last {
             None => break,
-            // What names something that comes later is tried again.
+            // Retry objects that reference others not yet created.
             Some(_) if missing.len() < before => {}
             Some(error) => return Err(error),
         }
@@ -202,7 +202,7 @@ async fn read(
     Ok(all)
 }
 
-/// Without the account that has defined it: a trigger runs as that account, which another server may not have.
+/// Strips `DEFINER`: a trigger runs as that account, which another server may not have.
 fn undefined(create: &str) -> String {
     match create.split_once(" TRIGGER ") {
         Some((head, rest)) if head.starts_with("CREATE DEFINER=") => {
@@ -216,7 +216,7 @@ fn full((database, name): &(String, String)) -> String {
     quote_qualified(database, name)
 }
 
-/// Without the next number, which each server counts for itself.
+/// Strips the `AUTO_INCREMENT` counter, which differs between servers.
 fn comparable(definition: &str) -> String {
     let Some((before, after)) = definition.split_once(" AUTO_INCREMENT=") else {
         return definition.to_owned();
@@ -224,7 +224,7 @@ fn comparable(definition: &str) -> String {
     format!("{before}{}", after.trim_start_matches(|one: char| one.is_ascii_digit()))
 }
 
-/// What is a server's own, or ours.
+/// SQL list of the system schemas and Shardline's own schema.
 pub(crate) const NOT_OURS: &str =
     "('information_schema', 'performance_schema', 'mysql', 'sys', '_shardline')";
 

@@ -1,11 +1,11 @@
-//! Records of the catalog as values: what operating the cluster leaves behind and needs again.
+//! Typed access to catalog records, which store the persistent state of cluster operations.
 
 use super::ControlPlane;
 use serde::{Serialize, de::DeserializeOwned};
 use shardline_admin::error::OperationError;
 use shardline_model::{change::Change, id::Epoch};
 
-/// A value, and the version of it that was read.
+/// A record's value, with its name and the version that was read.
 #[derive(Clone, Debug)]
 pub(crate) struct Kept<T> {
     pub name: String,
@@ -14,20 +14,20 @@ pub(crate) struct Kept<T> {
 }
 
 impl ControlPlane {
-    /// All values of a kind, by name. What cannot be read is left out: another version may have written it.
+    /// Returns all records of a kind, by name. Skips unparsable ones, e.g. from another build.
     pub(crate) fn kept<T: DeserializeOwned>(&self, kind: &str) -> Vec<Kept<T>> {
         let records = self.meta.catalog().records.clone();
         let all = records.get(kind).into_iter().flatten();
         let read = |(name, record): (&String, &shardline_model::record::Record)| {
             let value = serde_json::from_str(&record.text).inspect_err(|error| {
-                tracing::warn!(kind, %name, %error, "a record is not understood");
+                tracing::warn!(kind, %name, %error, "cannot parse catalog record");
             });
             Some(Kept { name: name.clone(), version: record.version, value: value.ok()? })
         };
         all.filter_map(read).collect()
     }
 
-    /// Writes a value over the version that was read; None when there was none.
+    /// Writes a record if its version is still `from`; `None` means that it must not exist.
     pub(crate) async fn keep<T: Serialize>(
         &self,
         kind: &str,
@@ -41,7 +41,7 @@ impl ControlPlane {
         self.propose(change).await.map(|_| ())
     }
 
-    /// Drops a value of which this version was read.
+    /// Deletes a record if its version is still `from`.
     pub(crate) async fn forget(
         &self,
         kind: &str,
@@ -53,7 +53,7 @@ impl ControlPlane {
     }
 }
 
-/// The name of a number, so that names are in the order of their numbers.
+/// Formats a number as a zero-padded record name, so that names sort numerically.
 pub(crate) fn numbered(number: u64) -> String {
     format!("{number:012}")
 }

@@ -18,7 +18,7 @@ const NEW_CLUSTER_PAUSE: Duration = Duration::from_millis(200);
 pub struct ClusterVersionView {
     /// The version in use.
     pub active: u32,
-    /// The newest version that the answering process supports. If it is higher than `active`, an
+    /// The newest version that the responding process supports. If it is higher than `active`, an
     /// upgrade is not finalized yet and can be rolled back.
     pub supported: u32,
 }

@@ -1,5 +1,5 @@
-//! Alarms: the process that supervises servers looks every few seconds, and keeps in the catalog what begins and
-//! ends; every process shows them, and takes what people say of them.
+//! Alarms. The process that leads supervision evaluates the rules periodically and stores alarms in
+//! the catalog. Any process can list, acknowledge and silence them.
 
 use super::{Monitoring, facts::Depth};
 use crate::control::keeping::{Kept, numbered};
@@ -29,65 +29,64 @@ use tokio::sync::mpsc;
 const ALARMS: &str = "alarm";
 const SILENCES: &str = "silence";
 
-/// Between two looks.
+/// Interval between rule evaluations.
 const LOOK_PAUSE: Duration = Duration::from_secs(5);
-/// Alarms that are over and still shown.
+/// Maximum number of resolved alarms retained.
 const OVER_MAX: usize = 200;
-/// Silences at a time.
+/// Maximum number of active silences.
 const SILENCES_MAX: usize = 100;
-/// The longest silence: a month.
+/// Maximum silence duration, in seconds.
 const SILENCE_MAX_S: u64 = 31 * 86_400;
-/// Receivers of alarms.
 const RECEIVERS_MAX: usize = 10;
-/// Messages that wait for a receiver.
+/// Capacity of the notification queue.
 const MESSAGES_MAX: usize = 256;
-/// The longest text of a person, in letters.
+/// Maximum length of user-supplied text, in characters.
 const TEXT_CHARS_MAX: usize = 500;
 
-/// Somebody looks after an alarm.
+/// A request to acknowledge an alarm.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AckRequest {
-    /// Who; whoever asks unless named.
+    /// Person who handles the alarm. Defaults to the caller.
     pub owner: Option<String>,
-    /// What there is to say.
+    /// Comment, up to 500 characters.
     pub note: Option<String>,
 }
 
-/// Nobody is to be told of some alarms for a while.
+/// A request to suppress notifications for matching alarms temporarily.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SilenceRequest {
-    /// Alarms of this rule alone.
+    /// Match only alarms of this rule.
     pub rule: Option<String>,
-    /// Alarms about what has this in its name alone.
+    /// Match only alarms whose subject contains this text.
     pub subject: Option<String>,
-    /// For how many minutes.
+    /// Duration in minutes, up to 31 days.
     pub minutes: u64,
-    /// Why.
+    /// Reason for the silence.
     pub note: Option<String>,
 }
 
-/// A rule as it is in force.
+/// An alarm rule with its effective settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleView {
-    /// What it is called by.
+    /// Rule id.
     pub id: String,
-    /// Whether it is on.
+    /// Whether the rule is enabled.
     pub enabled: bool,
-    /// How bad its alarms are.
+    /// Severity of the rule's alarms.
     pub level: Level,
-    /// What is wrong.
+    /// Short description of the problem.
     pub title: String,
-    /// What to do.
+    /// Recommended action.
     pub advice: String,
-    /// From where on it is too much.
+    /// Threshold at which the rule fires.
     pub limit: u64,
-    /// What the limit is measured in.
+    /// Unit of the threshold.
     pub unit: String,
-    /// For how many seconds it must be so.
+    /// How long the condition must hold before the rule fires, in seconds.
     pub for_s: u64,
-    /// Whether an operator has changed it.
+    /// Whether the settings differ from the defaults.
     pub changed: bool,
 }
 
@@ -109,7 +108,7 @@ impl RuleView {
 }
 
 impl Monitoring {
-    /// Looks and keeps, where this process supervises, until it is told to stop.
+    /// Evaluates alarm rules and sends notifications while this process leads. Runs until `stop`.
     pub async fn watch_alarms(self: Arc<Self>, stop: Shutdown) {
         let (messages, queue) = mpsc::channel(MESSAGES_MAX);
         let looking = async {
@@ -132,7 +131,7 @@ impl Monitoring {
                 facts.events = next.step(now_s..=begun.elapsed().as_secs(), &facts);
                 match self.look_for_alarms(now_s, &facts, &mut board, &messages).await {
                     Ok(()) => history = next,
-                    Err(error) => tracing::warn!(%error, "alarms are not kept"),
+                    Err(error) => tracing::warn!(%error, "cannot store alarms"),
                 }
             }
         };
@@ -148,7 +147,7 @@ impl Monitoring {
         messages: &mpsc::Sender<Alarm>,
     ) -> Result<(), OperationError> {
         if let Err(error) = self.note_disks(facts).await {
-            tracing::warn!(%error, "what disks hold is not noted");
+            tracing::warn!(%error, "cannot record disk usage");
         }
         let kept: Vec<Kept<Alarm>> = self.control.kept(ALARMS);
         let alarms: Vec<Alarm> = kept.iter().map(|one| one.value.clone()).collect();
@@ -179,7 +178,7 @@ impl Monitoring {
                 "alarm"
             );
             if messages.try_send(alarm).is_err() {
-                tracing::warn!("receivers of alarms are too slow: one is not told");
+                tracing::warn!("alarm notification dropped: receivers are too slow");
             }
         }
         let over = kept.iter().rev().filter(|one| !one.value.is_open()).skip(OVER_MAX);
@@ -202,7 +201,7 @@ impl Monitoring {
                         return;
                     }
                     if let Err(error) = receiver.tell(&message).await {
-                        tracing::warn!(receiver = receiver.name, %error, "an alarm is not told");
+                        tracing::warn!(receiver = receiver.name, %error, "cannot send alarm");
                     }
                 }
             });
@@ -222,7 +221,7 @@ impl Monitoring {
         RULES.iter().map(active).collect()
     }
 
-    /// Alarms, the newest first; those that are over too when wanted.
+    /// Lists alarms, newest first; includes resolved alarms if `over_too` is set.
     pub fn alarms(&self, over_too: bool, language: Language) -> Vec<Alarm> {
         let (silences, now) = (self.silences(), unix_s());
         let all = self.control.kept::<Alarm>(ALARMS).into_iter().rev().map(|one| one.value);
@@ -230,10 +229,10 @@ impl Monitoring {
         wanted.map(|alarm| alarm.told(language, &silences, now)).collect()
     }
 
-    /// Notes who looks after an alarm.
+    /// Acknowledges an alarm and records its owner.
     ///
     /// # Errors
-    /// There is none of this number.
+    /// The alarm does not exist.
     pub async fn acknowledge_alarm(
         &self,
         id: u64,
@@ -243,7 +242,7 @@ impl Monitoring {
         let mut kept = self.control.kept::<Alarm>(ALARMS).into_iter();
         let found = kept.find(|one| one.value.id == id);
         let found = found.ok_or_else(|| {
-            OperationError::not_found("alarm", id).hint("shardline alarm list --all shows them")
+            OperationError::not_found("alarm", id).hint("run `shardline alarm list --all`")
         })?;
         let mut alarm = found.value;
         alarm.owner = Some(short(request.owner.unwrap_or_else(|| owner.to_owned()))?);
@@ -252,7 +251,7 @@ impl Monitoring {
         Ok(alarm.told(Language::English, &self.silences(), unix_s()))
     }
 
-    /// All rules, as they are in force.
+    /// Lists all alarm rules with their effective settings.
     pub fn alarm_rules(&self, language: Language) -> Vec<RuleView> {
         let settings = self.settings();
         let view = |rule: &'static Rule| {
@@ -263,17 +262,17 @@ impl Monitoring {
         RULES.iter().map(view).collect()
     }
 
-    /// Changes a rule. What is not named stays; nothing named makes it as it was at first.
+    /// Updates a rule. Omitted fields are unchanged; an empty change restores the defaults.
     ///
     /// # Errors
-    /// There is no such rule.
+    /// The rule does not exist.
     pub async fn set_alarm_rule(
         &self,
         id: &str,
         change: RuleSetting,
     ) -> Result<RuleView, OperationError> {
         let rule = rules::named(id).ok_or_else(|| {
-            OperationError::not_found("rule", id).hint("shardline alarm rule list shows them")
+            OperationError::not_found("rule", id).hint("run `shardline alarm rule list`")
         })?;
         let old = self.settings().into_iter().find(|one| one.name == id);
         let version = old.as_ref().map(|one| one.version);
@@ -291,35 +290,35 @@ impl Monitoring {
         Ok(RuleView::new(rule, &setting, Language::English))
     }
 
-    /// Silences that have not ended.
+    /// Lists active silences.
     pub fn silences(&self) -> Vec<Silence> {
         let all = self.control.kept::<Silence>(SILENCES).into_iter().map(|one| one.value);
         all.filter(|silence| silence.until_unix_s > unix_s()).collect()
     }
 
-    /// Nobody is told of some alarms for a while.
+    /// Suppresses notifications for matching alarms temporarily.
     ///
     /// # Errors
-    /// It is too long, for no such rule, or there are too many.
+    /// The duration is out of range, the rule does not exist, or there are too many silences.
     pub async fn add_silence(
         &self,
         owner: &str,
         request: SilenceRequest,
     ) -> Result<Silence, OperationError> {
         if !(1..=SILENCE_MAX_S / 60).contains(&request.minutes) {
-            let message = format!("a silence is 1 to {} minutes long", SILENCE_MAX_S / 60);
+            let message = format!("a silence must last 1 to {} minutes", SILENCE_MAX_S / 60);
             return Err(OperationError::usage(message));
         }
         if let Some(unknown) = request.rule.as_ref().filter(|id| rules::named(id).is_none()) {
-            return Err(OperationError::usage(format!("there is no rule {unknown:?}"))
-                .hint("shardline alarm rule list shows them"));
+            return Err(OperationError::usage(format!("unknown alarm rule {unknown:?}"))
+                .hint("run `shardline alarm rule list`"));
         }
         let kept: Vec<Kept<Silence>> = self.control.kept(SILENCES);
         let id = kept.last().map_or(0, |last| last.value.id) + 1;
         let (open, over): (Vec<_>, Vec<_>) =
             kept.into_iter().partition(|one| one.value.until_unix_s > unix_s());
         if open.len() >= SILENCES_MAX {
-            let message = format!("there are {SILENCES_MAX} silences");
+            let message = format!("the limit of {SILENCES_MAX} active silences is reached");
             return Err(OperationError::precondition("limit", message)
                 .hint("end one: shardline alarm silence end ID"));
         }
@@ -341,7 +340,7 @@ impl Monitoring {
     /// Ends a silence.
     ///
     /// # Errors
-    /// There is none of this number.
+    /// The silence does not exist.
     pub async fn end_silence(&self, id: u64) -> Result<(), OperationError> {
         let found =
             self.control.kept::<Silence>(SILENCES).into_iter().find(|one| one.value.id == id);
@@ -349,15 +348,15 @@ impl Monitoring {
         self.control.forget(SILENCES, &found.name, found.version).await
     }
 
-    /// Who is told of alarms.
+    /// Lists alarm receivers.
     pub fn receivers(&self) -> Vec<Receiver> {
         self.control.kept(RECEIVERS).into_iter().map(|one| one.value).collect()
     }
 
-    /// Adds or changes who is told of alarms.
+    /// Adds or updates an alarm receiver.
     ///
     /// # Errors
-    /// Its address cannot be used, or there are too many.
+    /// The URL is invalid, or there are too many receivers.
     pub async fn set_receiver(&self, receiver: &Receiver) -> Result<(), OperationError> {
         receiver.check().map_err(OperationError::usage)?;
         if let Some(lang) = &receiver.lang {
@@ -366,32 +365,32 @@ impl Monitoring {
         let kept: Vec<Kept<Receiver>> = self.control.kept(RECEIVERS);
         let old = kept.iter().find(|one| one.name == receiver.name);
         if old.is_none() && kept.len() >= RECEIVERS_MAX {
-            let message = format!("there are {RECEIVERS_MAX} receivers");
+            let message = format!("the limit of {RECEIVERS_MAX} receivers is reached");
             return Err(OperationError::precondition("limit", message));
         }
         self.control.keep(RECEIVERS, &receiver.name, old.map(|one| one.version), receiver).await
     }
 
-    /// Takes away who is told of alarms.
+    /// Removes an alarm receiver.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// The receiver does not exist.
     pub async fn remove_receiver(&self, name: &str) -> Result<(), OperationError> {
         let found = self.receiver(name)?;
         self.control.forget(RECEIVERS, &found.name, found.version).await
     }
 
-    /// Tells a receiver of an alarm that is none, once.
+    /// Sends a test alarm to a receiver, without retries.
     ///
     /// # Errors
-    /// There is none of this name, or it does not take it.
+    /// The receiver does not exist, or delivery fails.
     pub async fn test_receiver(&self, name: &str) -> Result<(), OperationError> {
         let receiver = self.receiver(name)?.value;
         let alarm = Alarm::new(0, "test", Level::Low, unix_s());
         let alarm = alarm.told(Language::English, &[], unix_s());
         let message = Message { cluster: self.control.meta.catalog().cluster.clone(), alarm };
         receiver.attempt(&message).await.map_err(|error| {
-            OperationError::unavailable("receiver", format!("{name} is not told: {error}"))
+            OperationError::unavailable("receiver", format!("cannot notify {name}: {error}"))
         })
     }
 
@@ -402,10 +401,10 @@ impl Monitoring {
     }
 }
 
-/// A text of a person, when it is not too long.
+/// Rejects user-supplied text that is too long.
 fn short(text: String) -> Result<String, OperationError> {
     match text.chars().count() <= TEXT_CHARS_MAX {
         true => Ok(text),
-        false => Err(OperationError::usage(format!("a text has at most {TEXT_CHARS_MAX} letters"))),
+        false => Err(OperationError::usage(format!("text exceeds {TEXT_CHARS_MAX} characters"))),
     }
 }

@@ -1,5 +1,5 @@
-//! How fast disks fill up. What is used of each is noted a few times a day, and the line through a week of that says
-//! for how many days the rest lasts.
+//! Disk capacity forecasts. Disk usage is sampled every 6 hours, and a linear fit over one week of
+//! samples predicts when each disk will be full.
 
 use super::{Monitoring, facts::Depth};
 use crate::control::keeping::Kept;
@@ -10,41 +10,41 @@ use shardline_base::unix_s;
 use shardline_monitor::inspection::{Facts, facts::DiskFacts};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One record for each shard.
+/// Record kind; there is one record per shard.
 const KIND: &str = "disk-use";
-/// Between two notes.
+/// Sampling interval, in seconds.
 const NOTE_S: u64 = 6 * 3_600;
-/// A week of them.
+/// Samples retained per server: one week.
 const NOTES_MAX: usize = 28;
 const DAY_S: u64 = 86_400;
-/// What lasts longer is not worth a number.
+/// Forecasts beyond this many days are not reported.
 const DAYS_MAX: f64 = 3_650.0;
 
-/// The disk of a server.
+/// Disk usage and forecast for one server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CapacityView {
-    /// Its shard.
+    /// Shard name.
     pub shard: String,
-    /// `host:port`.
+    /// Server address, as `host:port`.
     pub address: String,
-    /// Bytes of the disk; None when it cannot be seen.
+    /// Disk size, in bytes; null if unknown.
     pub size: Option<u64>,
-    /// Bytes that are free.
+    /// Free space, in bytes; null if unknown.
     pub free: Option<u64>,
-    /// Bytes that come to it in a day; None until a day was seen.
+    /// Growth, in bytes per day; null until the samples span one day.
     pub per_day: Option<i64>,
-    /// Days until it is full; None when it does not fill up within ten years, or that is not known yet.
+    /// Days until the disk is full; null if more than 10 years, or not yet known.
     pub days_left: Option<u64>,
 }
 
-/// A moment, in seconds since 1970, and the bytes that were used.
+/// A disk usage sample: the time in Unix seconds, and the bytes used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note(u64, u64);
 
-/// The notes of a shard's servers, by address, the oldest first.
+/// Samples of a shard's servers, by address, oldest first.
 pub(crate) type Noted = BTreeMap<String, Vec<Note>>;
 
-/// Bytes that come in a day: the slope of the line that is nearest to the notes. None before they span a day.
+/// Returns the least-squares growth in bytes per day; `None` if the samples span under a day.
 fn growth(notes: &[Note]) -> Option<f64> {
     let (first, last) = (notes.first()?, notes.last()?);
     if last.0.saturating_sub(first.0) < DAY_S {
@@ -57,14 +57,14 @@ fn growth(notes: &[Note]) -> Option<f64> {
     Some(both / mean(&|note| (day(note) - days).powi(2)))
 }
 
-/// For how many days a disk lasts that grows by so much a day.
+/// Returns the days until a disk is full, given its growth in bytes per day.
 fn days_left(free: u64, growth: f64) -> Option<u64> {
     let days = free as f64 / growth;
     (growth > 0.0 && days < DAYS_MAX).then_some(days as u64)
 }
 
 impl Monitoring {
-    /// The disks of all servers, those that are full first at the top.
+    /// Lists the disks of all servers, soonest to fill first.
     pub async fn capacity(&self) -> Vec<CapacityView> {
         let facts = self.facts(Depth::Quick).await;
         let noted: BTreeMap<String, Noted> =
@@ -85,7 +85,7 @@ impl Monitoring {
         all
     }
 
-    /// Says of each server for how many days its disk lasts.
+    /// Adds each server's days-until-full forecast to `facts`.
     pub(crate) fn foresee_disks(&self, facts: &mut Facts) {
         let noted: Vec<Kept<Noted>> = self.control.kept(KIND);
         for server in &mut facts.servers {
@@ -97,10 +97,10 @@ impl Monitoring {
         }
     }
 
-    /// Notes what is used of the disks when that was long ago.
+    /// Records a disk usage sample for each shard that is due for one.
     ///
     /// # Errors
-    /// The catalog does not take it.
+    /// The catalog rejects the change.
     pub(crate) async fn note_disks(&self, facts: &Facts) -> Result<(), OperationError> {
         let (noted, now) = (self.control.kept::<Noted>(KIND), unix_s());
         let shards: BTreeSet<&String> = facts.servers.iter().map(|server| &server.shard).collect();

@@ -1,4 +1,4 @@
-//! The tables, indexes and accounts of one server, as it tells them.
+//! Collects one server's tables, indexes and accounts for inspections.
 
 use crate::control::definitions::NOT_OURS;
 use shardline_admin::{
@@ -8,16 +8,16 @@ use shardline_admin::{
 use shardline_monitor::inspection::facts::{AccountFacts, ServerFacts, ServerIndex, ServerTable};
 use std::collections::BTreeMap;
 
-/// The most tables of a server that are read.
+/// Maximum number of tables read per server.
 const TABLES_MAX: usize = 10_000;
-/// The most indexes.
+/// Maximum number of indexes read per server.
 const INDEXES_MAX: usize = 50_000;
-/// Accounts that servers make for themselves; nobody can log in to them.
+/// Built-in server accounts, which cannot log in.
 const OF_SERVERS: [&str; 4] = ["mariadb.sys", "mysql.sys", "mysql.session", "mysql.infoschema"];
-/// Proofs that need no password: who somebody is on the machine.
+/// Authentication plugins that use the OS identity instead of a password.
 const BY_SOCKET: [&str; 2] = ["unix_socket", "auth_socket"];
 
-/// Asks for all of it. Tables are asked of primaries alone: replicas have the same.
+/// Collects the facts. Tables are read only from primaries, because replicas have the same.
 pub(super) async fn ask(
     server: &mut Server,
     facts: &mut ServerFacts,
@@ -41,7 +41,7 @@ pub(super) async fn ask(
 }
 
 async fn tables(server: &mut Server) -> Result<Vec<ServerTable>, OperationError> {
-    // Columns are compared by a sum, so that not all of them are sent.
+    // Columns are compared by checksum to avoid transferring them all.
     let sums = format!(
         "SELECT table_schema, table_name, SUM(CRC32(CONCAT_WS('|', ordinal_position, column_name, column_type, \
          is_nullable))), IFNULL(SUM(CRC32(CONCAT(ordinal_position, '|', collation_name))), 0) \
@@ -92,7 +92,7 @@ async fn indexes(server: &mut Server) -> Result<Vec<ServerIndex>, OperationError
 }
 
 async fn accounts(server: &mut Server) -> Result<Vec<AccountFacts>, OperationError> {
-    // The two families have different columns there.
+    // MariaDB and MySQL have different columns in this table.
     let rows = server.named("SELECT * FROM mysql.user").await?;
     let account = |row: BTreeMap<String, Option<String>>| {
         let text = |name: &str| row.get(name).cloned().flatten().unwrap_or_default();

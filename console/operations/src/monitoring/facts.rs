@@ -1,5 +1,5 @@
-//! Asks the cluster what it is like: every server at the same time, a few at once, none for long. Nothing is
-//! judged here.
+//! Collects cluster facts for inspections and alarms. Servers are queried in parallel, with bounded
+//! concurrency and timeouts. The facts are evaluated elsewhere.
 
 use super::Monitoring;
 use crate::{recovery::backups::COMPLETE, statistics::live::DigestOrder};
@@ -28,16 +28,16 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Servers that are asked at a time.
+/// Maximum number of servers queried concurrently.
 const AT_ONCE: usize = 16;
-/// Digests that are looked at.
+/// Maximum number of digests collected.
 const DIGESTS_MAX: usize = 200;
-/// A minute of statements.
+/// Window for statement metrics.
 const MINUTE: Duration = Duration::from_secs(60);
-/// How long other proxies may take to tell what they have seen.
+/// Timeout for statistics from other proxies.
 const OTHERS_MAX: Duration = Duration::from_secs(4);
 
-/// The variables that somebody looks at.
+/// Reads the server variables that checks use.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'datadir', \
      'sql_mode', 'character_set_server', 'collation_server', 'lower_case_table_names', 'time_zone', \
      'system_time_zone', 'tx_isolation', 'transaction_isolation', 'max_allowed_packet', \
@@ -50,21 +50,21 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Threads_connected', \
      'Max_used_connections', 'Innodb_buffer_pool_read_requests', 'Innodb_buffer_pool_reads', \
      'Ssl_server_not_after')";
-/// When a transaction began is told in the time zone of the machine.
+/// Reads the age of the oldest transaction. `trx_started` is in the system time zone.
 const OLDEST: &str = "SELECT COALESCE(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0) \
      FROM information_schema.innodb_trx";
 
-/// How much is asked.
+/// How many facts to collect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// What changes from second to second.
+    /// Only fast-changing status.
     Quick,
-    /// Tables, indexes and accounts too.
+    /// Also tables, indexes and accounts.
     Whole,
 }
 
 impl Depth {
-    /// How long one server may take.
+    /// Returns the timeout for one server.
     fn limit(self) -> Duration {
         match self {
             Depth::Quick => Duration::from_secs(4),
@@ -74,7 +74,7 @@ impl Depth {
 }
 
 impl Monitoring {
-    /// What is known of the cluster now.
+    /// Collects the current facts about the cluster.
     pub(crate) async fn facts(&self, depth: Depth) -> Facts {
         let catalog = self.control.catalog();
         let turns = Semaphore::new(AT_ONCE);
@@ -135,7 +135,7 @@ impl Monitoring {
         facts.problem = match tokio::time::timeout(limit, asked).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.message),
-            Err(_) => Some(format!("no answer within {} s", limit.as_secs())),
+            Err(_) => Some(format!("no response within {} s", limit.as_secs())),
         };
         facts
     }
@@ -176,7 +176,7 @@ impl Monitoring {
         rows.map(fact).collect()
     }
 
-    /// Those of all proxies that answer.
+    /// Collects statement statistics from all reachable proxies.
     async fn statement_facts(&self, depth: Depth) -> StatementFacts {
         let digests = match depth {
             Depth::Quick => Vec::new(),
@@ -208,7 +208,7 @@ impl Monitoring {
         }
     }
 
-    /// Certificates of this process, and those that servers tell of.
+    /// Collects the expiry times of this process's certificates and of the servers'.
     fn certificate_facts(&self, facts: &Facts) -> Vec<CertificateFacts> {
         let files = self.certificates.lock().clone();
         let of_file = |path: std::path::PathBuf| {
@@ -229,7 +229,7 @@ impl Monitoring {
     }
 }
 
-/// Rows of a name and a value.
+/// Runs a query that returns name-value rows; names are lowercased.
 async fn pairs(server: &mut Server, sql: &str) -> Result<BTreeMap<String, String>, OperationError> {
     let pair = |row: Vec<String>| {
         let mut row = row.into_iter();
@@ -238,7 +238,7 @@ async fn pairs(server: &mut Server, sql: &str) -> Result<BTreeMap<String, String
     Ok(server.texts(sql).await?.into_iter().filter_map(pair).collect())
 }
 
-/// How far a clock is ahead of ours: what the way there may have taken is no difference.
+/// Returns how far the server's clock is ahead of ours, in ms, discounting the round trip.
 async fn clock(server: &mut Server) -> Result<Option<i64>, OperationError> {
     let now_ms = || {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -273,7 +273,7 @@ async fn replication(
     }))
 }
 
-/// The disk of a server's data: looked at where the server is on this machine, asked of it elsewhere.
+/// Returns the data directory's disk usage: by `statvfs` if local, otherwise by a query.
 async fn disk(
     server: &mut Server,
     address: &ServerAddress,
@@ -287,7 +287,7 @@ async fn disk(
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         return Some(DiskFacts { free: bytes(disk.f_bavail), size: bytes(disk.f_blocks) });
     }
-    // A plugin that may not be there.
+    // Requires a plugin that may not be installed.
     let sql = "SELECT path, available, total FROM information_schema.disks";
     let rows = server.texts(sql).await.ok()?;
     let holds = |row: &&Vec<String>| row.first().is_some_and(|path| folder.starts_with(&**path));
@@ -329,7 +329,7 @@ fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
     let group = table.sharding().and_then(|sharding| catalog.groups.get(&sharding.group));
     let shards: Vec<String> = match &table.kind {
         TableKind::Single { shard } => name(*shard).into_iter().collect(),
-        // Every shard has the definition of a table that is spread, also where it has no rows of it.
+        // Every shard has the definition of a sharded table, even if it owns none of its rows.
         TableKind::Sharded(_) | TableKind::Broadcast => {
             catalog.shards.keys().filter_map(|id| name(*id)).collect()
         }
@@ -351,7 +351,7 @@ fn table_facts(catalog: &Catalog, table: &Table) -> TableFacts {
             column_type: column.column_type.clone(),
         }),
         primary_key: table.unique_keys.first().is_some_and(|key| key.name == "PRIMARY"),
-        // A shard that joins may not have all definitions yet.
+        // A joining shard may not have the full schema yet.
         moving: moves || changes || catalog.apart.values().any(|apart| *apart != Apart::Computing),
     }
 }

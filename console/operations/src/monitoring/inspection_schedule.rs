@@ -1,4 +1,4 @@
-//! Inspections that are made again and again, by the process that supervises servers.
+//! Scheduled inspections, run by the process that leads supervision.
 
 use super::{Monitoring, inspections::InspectRequest};
 use crate::{control::keeping::Kept, recovery::schedules::last_time};
@@ -8,22 +8,22 @@ use shardline_admin::{error::OperationError, records::INSPECTION_SCHEDULE};
 use shardline_base::unix_s;
 use shardline_monitor::inspection::Level;
 
-/// What the last scheduled inspection has found that the one before had not.
+/// Record kind for the findings that are new in the last scheduled inspection.
 const NEWS: &str = "inspection-news";
-/// So much of it.
+/// Maximum number of new findings stored.
 const NEWS_MAX: usize = 20;
-/// There is one.
+/// Name of the single record of each kind.
 const NAME: &str = "cluster";
-/// The longest time between two: a month.
+/// Maximum interval between inspections, in hours (31 days).
 const EVERY_H_MAX: u32 = 744;
 
-/// When the cluster inspects itself.
+/// The schedule for recurring inspections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InspectionSchedule {
-    /// Hours from one to the next.
+    /// Interval between inspections, in hours (1 to 744).
     pub every_h: u32,
-    /// When, in minutes after midnight (UTC); the others are whole distances from it.
+    /// Time to which runs are aligned, in minutes after midnight UTC (0 to 1439).
     pub at_minute: u32,
 }
 
@@ -33,13 +33,13 @@ impl Default for InspectionSchedule {
     }
 }
 
-/// The schedule, and when it is time again.
+/// The inspection schedule and its next run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct InspectionScheduleView {
-    /// What is wanted; None when the cluster does not inspect itself.
+    /// The schedule; null if none is set.
     pub schedule: Option<InspectionSchedule>,
-    /// The next time.
+    /// Time of the next run, in Unix seconds.
     pub next_unix_s: Option<u64>,
 }
 
@@ -48,7 +48,7 @@ impl Monitoring {
         self.control.kept(INSPECTION_SCHEDULE).into_iter().next()
     }
 
-    /// When the cluster inspects itself.
+    /// Returns the inspection schedule.
     pub fn inspection_schedule(&self) -> InspectionScheduleView {
         let schedule = self.kept_schedule().map(|kept| kept.value);
         let next = |one: InspectionSchedule| {
@@ -57,30 +57,30 @@ impl Monitoring {
         InspectionScheduleView { schedule, next_unix_s: schedule.map(next) }
     }
 
-    /// Lets the cluster inspect itself; the first time is at once unless there is a newer report.
+    /// Sets the schedule. The first run starts immediately unless a recent report exists.
     ///
     /// # Errors
-    /// The schedule contradicts itself, or the catalog does not take it.
+    /// The schedule is invalid, or the catalog rejects the change.
     pub async fn set_inspection_schedule(
         &self,
         schedule: InspectionSchedule,
     ) -> Result<InspectionScheduleView, OperationError> {
         if !(1..=EVERY_H_MAX).contains(&schedule.every_h) {
-            let message = format!("an inspection is made every 1 to {EVERY_H_MAX} hours");
+            let message = format!("the inspection interval must be 1 to {EVERY_H_MAX} hours");
             return Err(OperationError::usage(message));
         }
         if schedule.at_minute >= 24 * 60 {
-            return Err(OperationError::usage("a day has 1440 minutes"));
+            return Err(OperationError::usage("at_minute must be from 0 to 1439"));
         }
         let old = self.kept_schedule().map(|kept| kept.version);
         self.control.keep(INSPECTION_SCHEDULE, NAME, old, &schedule).await?;
         Ok(self.inspection_schedule())
     }
 
-    /// Ends it; the reports stay.
+    /// Removes the schedule and keeps the reports.
     ///
     /// # Errors
-    /// The catalog does not take it.
+    /// The catalog rejects the change.
     pub async fn remove_inspection_schedule(
         &self,
     ) -> Result<InspectionScheduleView, OperationError> {
@@ -90,7 +90,7 @@ impl Monitoring {
         Ok(self.inspection_schedule())
     }
 
-    /// Inspects when it is time.
+    /// Runs an inspection if one is due.
     pub(crate) async fn inspect_when_due(&self) -> Result<(), OperationError> {
         let Some(Kept { value: schedule, .. }) = self.kept_schedule() else { return Ok(()) };
         let time = last_time(schedule.every_h, schedule.at_minute, unix_s());
@@ -100,7 +100,7 @@ impl Monitoring {
         }
         let report = self.inspect(&InspectRequest::default()).await?;
         tracing::info!(id = report.id, findings = report.findings.len(), "scheduled inspection");
-        // The first one has nothing to be compared with.
+        // The first report has no predecessor to compare with.
         let appeared = self.compare_reports(None, None).map(|difference| difference.appeared);
         let appeared = appeared.unwrap_or_default().into_iter();
         let news = appeared.filter(|one| one.level != Level::Low).take(NEWS_MAX);
@@ -110,7 +110,7 @@ impl Monitoring {
         self.control.keep(NEWS, NAME, old, &news).await
     }
 
-    /// That, each with its subject.
+    /// Returns the new findings of the last scheduled inspection, as subject and description.
     pub(crate) fn inspection_news(&self) -> Vec<(String, String)> {
         self.control.kept(NEWS).pop().map(|kept| kept.value).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Inspections: made, kept and compared. What is looked for is in [`shardline_monitor::inspection`].
+//! Runs, stores and compares inspections. [`shardline_monitor::inspection`] defines the checks.
 
 use super::{Monitoring, facts::Depth};
 use crate::control::keeping::{Kept, numbered};
@@ -10,54 +10,53 @@ use shardline_monitor::inspection::{
     report::{Difference, inspect},
 };
 
-/// The kind of their records.
 const KIND: &str = "inspection";
-/// The newest reports that are kept.
+/// Maximum number of reports retained.
 const REPORTS_MAX: usize = 20;
 
-/// What is to be inspected.
+/// A request to run an inspection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct InspectRequest {
-    /// These checks alone, by id; all when there is none.
+    /// Ids of the checks to run. Defaults to all.
     pub only: Vec<String>,
 }
 
-/// A report in one line.
+/// The summary of an inspection report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportLine {
-    /// Its number.
+    /// Report id.
     pub id: u64,
-    /// When, in seconds since 1970.
+    /// Inspection time, in Unix seconds.
     pub unix_s: u64,
-    /// How many checks were made.
+    /// Number of checks run.
     pub checks: u64,
-    /// Findings that put data or service at risk.
+    /// Number of high-severity findings: data or availability is at risk.
     pub high: u64,
-    /// Findings that cost something, or will.
+    /// Number of medium-severity findings: there is a current or future cost.
     pub medium: u64,
-    /// Findings that are worth knowing.
+    /// Number of low-severity, informational findings.
     pub low: u64,
 }
 
-/// A report as a file for people.
+/// An inspection report as an HTML document.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ReportDocument {
-    /// What the file may be called.
+    /// Suggested file name.
     pub name: String,
-    /// The file: HTML that needs nothing else.
+    /// Self-contained HTML.
     pub html: String,
 }
 
 impl Monitoring {
-    /// Inspects the cluster and keeps the report.
+    /// Inspects the cluster and stores the report.
     ///
     /// # Errors
-    /// There is no such check, or the catalog does not take the report.
+    /// A requested check does not exist, or the catalog rejects the report.
     pub async fn inspect(&self, request: &InspectRequest) -> Result<Report, OperationError> {
         let facts = self.facts(Depth::Whole).await;
         let mut report = inspect(&facts, &request.only)
-            .map_err(|error| OperationError::usage(error).hint("shardline inspect checks"))?;
+            .map_err(|error| OperationError::usage(error).hint("run `shardline inspect checks`"))?;
         report.cluster = self.control.meta.catalog().cluster.clone();
         report.unseen = facts
             .servers
@@ -69,12 +68,12 @@ impl Monitoring {
         for old in kept.iter().rev().skip(REPORTS_MAX - 1) {
             self.control.forget(KIND, &old.name, old.version).await?;
         }
-        // Whoever inspects at the same time gets the number first, and this one is told.
+        // If a concurrent inspection takes this id first, this write fails.
         self.control.keep(KIND, &numbered(report.id), None, &report).await?;
         Ok(report)
     }
 
-    /// The reports that are kept, the newest first.
+    /// Lists the stored reports, newest first.
     pub fn report_lines(&self) -> Vec<ReportLine> {
         use shardline_monitor::inspection::Level::{High, Low, Medium};
         let line = |kept: Kept<Report>| ReportLine {
@@ -88,10 +87,10 @@ impl Monitoring {
         self.reports().into_iter().rev().map(line).collect()
     }
 
-    /// A report by its number, or the `latest`.
+    /// Returns a report by id, or the newest for `latest`.
     ///
     /// # Errors
-    /// There is none.
+    /// The report does not exist.
     pub fn report(&self, id: &str) -> Result<Report, OperationError> {
         let mut all = self.reports();
         let found = match id {
@@ -99,14 +98,14 @@ impl Monitoring {
             id => all.into_iter().find(|kept| kept.value.id.to_string() == id),
         };
         found.map(|kept| kept.value).ok_or_else(|| {
-            OperationError::not_found("inspection", id).hint("shardline inspect run makes one")
+            OperationError::not_found("inspection", id).hint("create one: shardline inspect run")
         })
     }
 
-    /// A report as a file.
+    /// Renders a report as HTML.
     ///
     /// # Errors
-    /// There is none.
+    /// The report does not exist.
     pub fn report_document(
         &self,
         id: &str,
@@ -118,10 +117,10 @@ impl Monitoring {
         Ok(ReportDocument { name, html: document::html(&report, &moment, language) })
     }
 
-    /// What has changed between two reports: the last two unless they are named.
+    /// Compares two reports; by default, the last two.
     ///
     /// # Errors
-    /// There are none.
+    /// Either report does not exist.
     pub fn compare_reports(
         &self,
         from: Option<&str>,
@@ -134,7 +133,7 @@ impl Monitoring {
                 let before = self.reports().into_iter().rev().map(|kept| kept.value);
                 before.into_iter().find(|report| report.id < newer.id).ok_or_else(|| {
                     OperationError::not_found("inspection before", newer.id)
-                        .hint("shardline inspect run makes another one")
+                        .hint("create another report: shardline inspect run")
                 })?
             }
         };

@@ -1,4 +1,4 @@
-//! From what is asked for to goals of groups, each with its measured sizes.
+//! Turns a rebalance request into a goal for each colocation group, with measured sizes.
 
 use super::{Rebalancing, measure::Exactness};
 use crate::{PlanRequest, view::named};
@@ -17,15 +17,14 @@ use std::{
     ops::Range,
 };
 
-/// What can be wanted, for messages.
-const GOALS: &str =
-    "one of --all, --drain, --slots, --range, --values, --isolate, --split, --merge";
+/// The list of goals, for error messages.
+const GOALS: &str = "one of --all, --drain, --slots, --range, --value, --isolate, --split, --merge";
 
 impl Rebalancing {
-    /// The plan for a request, by the catalog and the sizes of now. Nothing is changed.
+    /// Plans a rebalance from the current catalog and table sizes. Changes nothing.
     ///
     /// # Errors
-    /// The request makes no sense for the cluster, or a shard cannot be asked.
+    /// The request is invalid for this cluster, or a shard cannot be queried.
     pub async fn plan(&self, request: &PlanRequest) -> Result<RebalancePlan, OperationError> {
         let catalog = self.control.catalog();
         let wanted = wanted(&catalog, request)?;
@@ -38,7 +37,7 @@ impl Rebalancing {
         let mut busy = BTreeSet::new();
         for (id, goal) in wanted {
             let Some(group) = catalog.groups.get(&id) else { continue };
-            // A group whose data moves already is left to that job.
+            // Report any job that is already moving this group's data.
             if let Some(one) = catalog.move_of_group(id) {
                 busy.insert(one.job);
             }
@@ -53,7 +52,8 @@ impl Rebalancing {
             .map_err(|error| refused(&error))?;
         for job in busy {
             plan.notes.push(format!(
-                "job {} moves data of these tables now; what overlaps with it is refused at the start",
+                "job {} is already moving these tables; overlapping moves will be rejected at \
+                 start",
                 job.0
             ));
         }
@@ -66,15 +66,15 @@ impl Rebalancing {
     }
 }
 
-/// That somebody was seen to use the keys of a group.
+/// Fails if no load was sampled for any key of the group.
 fn known_load(sizes: &GroupSizes) -> Result<(), OperationError> {
     match sizes.pieces.iter().any(|piece| piece.weight.load > 0) {
         true => Ok(()),
         false => Err(OperationError::precondition(
             "no_load",
-            format!("no statement with a key of {} was seen in the last hours", sizes.tables.join(", ")),
+            format!("no recent statement used a shard key of {}", sizes.tables.join(", ")),
         )
-        .hint("even out by slots, rows or bytes, or name tables that are used: --table database.table")),
+        .hint("balance by slots, rows or bytes, or select active tables: --table database.table")),
     }
 }
 
@@ -94,7 +94,7 @@ fn refused(error: &PlanError) -> OperationError {
     OperationError::precondition("plan", error.to_string())
 }
 
-/// A goal for each group that the request is for.
+/// Returns the goal for each colocation group that the request covers.
 fn wanted(
     catalog: &Catalog,
     request: &PlanRequest,
@@ -110,7 +110,7 @@ fn wanted(
     let goals = single.iter().filter(|given| **given).count();
     let all = usize::from(request.all) + usize::from(request.drain.is_some());
     if goals + all != 1 {
-        return Err(OperationError::usage(format!("say what is wanted: {GOALS}")));
+        return Err(OperationError::usage(format!("specify exactly {GOALS}")));
     }
     if goals == 1 {
         let group = one_group(catalog, request)?;
@@ -130,7 +130,7 @@ fn wanted(
     Ok(groups(catalog, request)?.into_iter().map(|id| (id, goal.clone())).collect())
 }
 
-/// The shards that may have data afterwards.
+/// Returns the shards that may own data after the rebalance.
 fn receivers(
     catalog: &Catalog,
     request: &PlanRequest,
@@ -141,7 +141,7 @@ fn receivers(
     request.to.iter().map(|name| Ok(named(catalog, name)?.id)).collect()
 }
 
-/// The groups of the tables that are named, or all.
+/// Returns the groups of the requested tables, or all groups if none is named.
 fn groups(catalog: &Catalog, request: &PlanRequest) -> Result<BTreeSet<GroupId>, OperationError> {
     if request.tables.is_empty() {
         return Ok(catalog.groups.keys().copied().collect());
@@ -152,7 +152,7 @@ fn groups(catalog: &Catalog, request: &PlanRequest) -> Result<BTreeSet<GroupId>,
 fn group_of<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a ColocationGroup, OperationError> {
     let table = name.split_once('.').and_then(|(database, table)| catalog.table(database, table));
     let table = table.ok_or_else(|| {
-        OperationError::not_found("table", name).hint("write it as database.table")
+        OperationError::not_found("table", name).hint("use the form database.table")
     })?;
     let group = table.group(catalog).map(AsRef::as_ref);
     group.ok_or_else(|| {
@@ -167,12 +167,12 @@ fn one_group<'a>(
     match request.tables.as_slice() {
         [name] => group_of(catalog, name),
         _ => Err(OperationError::usage(
-            "name the one table that this is for: --table database.table",
+            "this goal requires exactly one table: --table database.table",
         )),
     }
 }
 
-/// A goal that names keys or slots.
+/// Builds a goal that names specific keys or slots.
 fn named_goal(
     catalog: &Catalog,
     request: &PlanRequest,
@@ -184,7 +184,7 @@ fn named_goal(
     }
     let to = match request.to.as_slice() {
         [name] => named(catalog, name)?.id,
-        _ => return Err(OperationError::usage("name the one shard that it goes to: --to SHARD")),
+        _ => return Err(OperationError::usage("specify exactly one target shard: --to SHARD")),
     };
     if let Some(text) = &request.isolate {
         return Ok(Goal::Isolate { key: key(types, text)?, to });
@@ -196,7 +196,7 @@ fn named_goal(
         (Some(text), _) => Units::Slots(runs(text)?),
         (None, Some(text)) => {
             let (start, end) = text.split_once("..").ok_or_else(|| {
-                OperationError::usage("write the interval as FIRST..END, the end is not in it")
+                OperationError::usage("specify the range as FIRST..END, where END is exclusive")
             })?;
             let bound = |text: &str| match text.trim() {
                 "" => Ok(None),
@@ -218,14 +218,14 @@ fn named_goal(
     units.check(&group.placement, types).map_err(|error| match error {
         UnitsError::OtherFunction => {
             OperationError::usage(format!("the table is sharded by {function}"))
-                .hint("hash has --slots, range has --range, list has --values")
+                .hint("use --slots for hash, --range for range and --value for list sharding")
         }
         error => OperationError::usage(error.to_string()),
     })?;
     Ok(Goal::Move { units, to })
 }
 
-/// A key as people write it: the columns separated by commas.
+/// Parses a shard key, with its columns separated by commas.
 fn key(types: &[KeyType], text: &str) -> Result<Key, OperationError> {
     let texts: Vec<&[u8]> = match types.len() {
         1 => vec![text.as_bytes()],
@@ -233,14 +233,14 @@ fn key(types: &[KeyType], text: &str) -> Result<Key, OperationError> {
     };
     key_of_texts(types, &texts).ok_or_else(|| {
         let types: Vec<String> = types.iter().map(ToString::to_string).collect();
-        OperationError::usage(format!("{text:?} is no key of ({})", types.join(", ")))
+        OperationError::usage(format!("{text:?} is not a valid key of type ({})", types.join(", ")))
     })
 }
 
-/// Runs of slots: `0-99,200`.
+/// Parses slot ranges, such as `0-99,200`.
 fn runs(text: &str) -> Result<Vec<Range<u16>>, OperationError> {
     let wrong =
-        || OperationError::usage(format!("{text:?} are no slots; write 0-99,200 (below {SLOTS})"));
+        || OperationError::usage(format!("invalid slots {text:?}; use 0-99,200 (below {SLOTS})"));
     let mut slots = BTreeSet::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -261,7 +261,7 @@ fn runs(text: &str) -> Result<Vec<Range<u16>>, OperationError> {
     Ok(runs)
 }
 
-/// The request in one line.
+/// Describes the request in one line.
 fn described(request: &PlanRequest) -> String {
     let to = request.to.join(", ");
     let what = if let Some(shard) = &request.drain {
@@ -275,9 +275,9 @@ fn described(request: &PlanRequest) -> String {
     } else if let Some(key) = &request.isolate {
         format!("isolate {key} on {to}")
     } else if let Some(key) = &request.split {
-        format!("split at {key}, upper part to {to}")
+        format!("split at {key} and move the upper part to {to}")
     } else if let Some(key) = &request.merge {
-        format!("merge the interval of {key} with the one below")
+        format!("merge the range containing {key} with the one below")
     } else {
         let by = match request.by.unwrap_or_default() {
             Measure::Slots => "",
@@ -286,7 +286,7 @@ fn described(request: &PlanRequest) -> String {
             Measure::Load => " by load",
         };
         let onto = if to.is_empty() { "all shards".to_owned() } else { to };
-        format!("even out over {onto}{by}")
+        format!("balance across {onto}{by}")
     };
     match request.tables.as_slice() {
         [] => what,
@@ -312,6 +312,6 @@ mod tests {
         assert!(key(std::slice::from_ref(&number), "17").is_ok());
         assert!(key(&[number.clone(), KeyType::Date], "17, 2026-01-31").is_ok());
         let wrong = key(&[number], "x").expect_err("no number");
-        assert!(wrong.message.contains("no key"), "{wrong}");
+        assert!(wrong.message.contains("not a valid key"), "{wrong}");
     }
 }

@@ -1,5 +1,5 @@
-//! Jobs as people see them: the catalog says how far they are, their driver how fast it goes; where that is
-//! another process, the tables on the target say what is copied.
+//! Builds job views. The catalog supplies a job's phase and the driver its progress. If another
+//! process drives the job, progress is read from the tracking tables on the target shards.
 
 use super::{Rebalancing, rebalance};
 use crate::{EventView, JobView, MoveView};
@@ -18,11 +18,11 @@ use shardline_rebalancer::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// How long a look into a target's tables may take, all in all.
+/// Total timeout for reading a move's progress from its targets.
 const TARGETS_MAX: Duration = Duration::from_secs(3);
 
 impl Rebalancing {
-    /// All jobs that the catalog has, the newest first.
+    /// Lists all jobs in the catalog, newest first.
     pub async fn jobs(&self) -> Vec<JobView> {
         let catalog = self.control.catalog();
         let mut all = Vec::new();
@@ -32,19 +32,19 @@ impl Rebalancing {
         all
     }
 
-    /// One job.
+    /// Returns a job.
     ///
     /// # Errors
-    /// There is none of that number.
+    /// The job does not exist.
     pub async fn job(&self, id: u64) -> Result<JobView, OperationError> {
         let catalog = self.control.catalog();
         Ok(self.view_of_job(&catalog, found(&catalog, id)?).await)
     }
 
-    /// What happened to a job while this process was there.
+    /// Returns the job events that this process observed.
     ///
     /// # Errors
-    /// There is none of that number.
+    /// The job does not exist.
     pub fn job_events(&self, id: u64) -> Result<Vec<EventView>, OperationError> {
         found(&self.control.catalog(), id)?;
         Ok(self.journal.events(id))
@@ -63,7 +63,7 @@ impl Rebalancing {
             match status.get(&id) {
                 Some(status) => from_driver(view, status, remembered.get(&id)),
                 None => {
-                    // Its driver is elsewhere; what cannot be asked now is left open.
+                    // Another process drives this move; progress that cannot be read stays unset.
                     let asked = self.ask_targets(catalog, id, view);
                     let _ = tokio::time::timeout(TARGETS_MAX, asked).await;
                 }
@@ -85,7 +85,7 @@ impl Rebalancing {
         view
     }
 
-    /// What is copied, by the targets' own tables.
+    /// Reads the copy progress from the tracking tables on the target shards.
     async fn ask_targets(&self, catalog: &Catalog, id: MoveId, view: &mut MoveView) {
         let mut names: BTreeMap<ShardId, Vec<String>> = BTreeMap::new();
         for (target, name) in names_on_targets(catalog, id) {
@@ -102,7 +102,7 @@ impl Rebalancing {
             let Ok(mut server) = self.control.server(&target.name, &target.primary).await else {
                 return;
             };
-            // The table is made with the first move.
+            // The table does not exist until the first move.
             let Ok(rows) = server.texts(&sql).await else { return };
             let of = |place: usize| {
                 rows.first().and_then(|row| row.get(place)).map_or(0, |text| number(text))
@@ -116,14 +116,14 @@ impl Rebalancing {
     }
 }
 
-/// The job of a number.
+/// Looks up a job by id.
 pub(super) fn found(catalog: &Catalog, id: u64) -> Result<&Job, OperationError> {
     let job = catalog.jobs.get(&shardline_model::id::JobId(id));
     job.map(AsRef::as_ref)
-        .ok_or_else(|| OperationError::not_found("job", id).hint("shardline job list shows them"))
+        .ok_or_else(|| OperationError::not_found("job", id).hint("run `shardline job list`"))
 }
 
-/// The names of shards.
+/// Joins shard names with commas.
 fn names<'a>(catalog: &Catalog, shards: impl IntoIterator<Item = &'a ShardId>) -> String {
     let name = |id: &ShardId| {
         catalog.shards.get(id).map_or_else(|| id.to_string(), |shard| shard.name.clone())
@@ -131,7 +131,7 @@ fn names<'a>(catalog: &Catalog, shards: impl IntoIterator<Item = &'a ShardId>) -
     shards.into_iter().map(name).collect::<Vec<_>>().join(", ")
 }
 
-/// What the catalog says of a table that is spread anew.
+/// Builds the view of a reshard from the catalog.
 fn of_table(catalog: &Catalog, one: &Reshard) -> MoveView {
     let table = catalog.table_by_id(one.table);
     MoveView {
@@ -149,7 +149,7 @@ fn of_table(catalog: &Catalog, one: &Reshard) -> MoveView {
     }
 }
 
-/// What the catalog says of a move of units.
+/// Builds the view of a unit move from the catalog.
 fn of_units(catalog: &Catalog, one: &UnitMove) -> MoveView {
     let tables = catalog
         .tables()
@@ -169,7 +169,7 @@ fn of_units(catalog: &Catalog, one: &UnitMove) -> MoveView {
     }
 }
 
-/// What its driver says.
+/// Adds the driver's progress to a move's view.
 fn from_driver(view: &mut MoveView, status: &MoveStatus, before: Option<&MoveStatus>) {
     let progress = &status.progress;
     let old = before.map(|before| &before.progress);
@@ -195,12 +195,12 @@ fn from_driver(view: &mut MoveView, status: &MoveStatus, before: Option<&MoveSta
 
 fn waits_for(step: Step) -> &'static str {
     match step {
-        Step::Wait(Waits::Acknowledgement) => "proxies to follow the catalog",
-        Step::Wait(Waits::Copy) => "the copy",
-        Step::Wait(Waits::Lag) => "the change stream to be near for a second",
-        Step::Wait(Waits::Attempt) => "the next attempt to change the owner",
-        Step::Verify => "both sides to be compared",
-        Step::Rest => "a person",
+        Step::Wait(Waits::Acknowledgement) => "proxies to acknowledge the catalog change",
+        Step::Wait(Waits::Copy) => "the copy to finish",
+        Step::Wait(Waits::Lag) => "the change stream to catch up",
+        Step::Wait(Waits::Attempt) => "the next cutover attempt",
+        Step::Verify => "verification to finish",
+        Step::Rest => "operator action",
         Step::Check
         | Step::Start(_)
         | Step::Stop
@@ -211,7 +211,7 @@ fn waits_for(step: Step) -> &'static str {
     }
 }
 
-/// A job with its moves.
+/// Builds a job's view by aggregating its moves.
 fn summed(job: &Job, moves: Vec<MoveView>, remembered: &BTreeMap<MoveId, MoveStatus>) -> JobView {
     let state = &job.state;
     let kind = match job.kind {
@@ -278,15 +278,15 @@ fn summed(job: &Job, moves: Vec<MoveView>, remembered: &BTreeMap<MoveId, MoveSta
         view.waits_for.clear();
     } else if state.phase == JobPhase::Failed {
         view.waits_for =
-            "a person: mend what the error says, then resume, roll back or cancel".to_owned();
+            "operator action: fix the error, then resume, roll back or cancel".to_owned();
     } else if state.owner.is_none() {
-        view.waits_for = "a proxy to drive it".to_owned();
+        view.waits_for = "a proxy to run the job".to_owned();
     }
     view.moves = moves;
     view
 }
 
-/// What is wanted of a job, in a word.
+/// Returns the name of a job's desired state.
 pub(super) fn wish_name(wish: Wish) -> &'static str {
     match wish {
         Wish::GoOn(Until::Ready) => "ready",

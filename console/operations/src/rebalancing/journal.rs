@@ -1,5 +1,5 @@
-//! What became of jobs while this process was there: their steps with the time, and the last figures of
-//! moves that are gone from the catalog. Bounded; the catalog itself has the present only.
+//! A bounded in-memory history of the jobs that this process observed: timestamped events and the
+//! final counters of completed moves. The catalog stores only the current state.
 
 use super::Rebalancing;
 use crate::EventView;
@@ -15,14 +15,14 @@ use std::{
     time::Duration,
 };
 
-/// Events that are kept.
+/// Maximum number of events retained.
 const EVENTS_MAX: usize = 2_000;
-/// Moves whose last figures are kept.
+/// Maximum number of moves whose final counters are retained.
 const MOVES_MAX: usize = 4_096;
-/// Between two looks while something moves.
+/// Polling interval while moves are running.
 const LOOK_PAUSE: Duration = Duration::from_millis(250);
 
-/// What is remembered.
+/// The job history of this process.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     known: Mutex<Known>,
@@ -36,12 +36,12 @@ struct Known {
 }
 
 impl Journal {
-    /// What happened to a job, the oldest first.
+    /// Returns a job's events, oldest first.
     pub(crate) fn events(&self, job: u64) -> Vec<EventView> {
         self.known.lock().events.iter().filter(|event| event.job == job).cloned().collect()
     }
 
-    /// The last figures of all moves that a job had here.
+    /// Returns the last status that this process observed for each of a job's moves.
     pub(crate) fn moves(&self, job: JobId) -> BTreeMap<MoveId, MoveStatus> {
         let known = self.known.lock();
         let of_job = known.moves.iter().filter(|(_, (owner, _))| *owner == job);
@@ -65,7 +65,7 @@ impl Journal {
             texts.push(format!("error: {error}"));
         }
         if before.as_ref().is_some_and(|before| before.wish != state.wish) {
-            texts.push(format!("wanted: {}", super::jobs::wish_name(state.wish)));
+            texts.push(format!("desired state: {}", super::jobs::wish_name(state.wish)));
         }
         texts.into_iter().for_each(|text| known.push(id, text));
     }
@@ -75,14 +75,14 @@ impl Journal {
         let before = known.moves.get(&id).map(|(_, before)| before);
         let mut texts = Vec::new();
         if before.is_none_or(|before| before.state != status.state) {
-            let pause = status.pause.map(|pause| format!(", {} ms held", pause.as_millis()));
+            let pause = status.pause.map(|pause| format!(", held for {} ms", pause.as_millis()));
             texts.push(format!("move {}: {}{}", id.0, status.state, pause.unwrap_or_default()));
         }
         let old_error = before.and_then(|before| before.last_error.as_ref());
         if let Some(error) = status.last_error.as_ref().filter(|error| Some(*error) != old_error) {
             texts.push(format!("move {}: {error}", id.0));
         }
-        // What a flow has counted is gone when it ends.
+        // A flow's counters reset when it ends, so keep the maximum.
         let mut status = status;
         if let Some(before) = before {
             let (old, new) = (&before.progress, &mut status.progress);
@@ -109,7 +109,7 @@ impl Known {
 }
 
 impl Rebalancing {
-    /// Looks at the catalog at each change, and at the moves while there are some.
+    /// Records job state on every catalog change, and polls moves while any are running.
     pub(crate) async fn follow_jobs(&self) {
         let mut epochs = self.control.meta.subscribe();
         loop {
@@ -129,7 +129,7 @@ impl Rebalancing {
                     return;
                 }
             } else {
-                // Both are worth a look; an epoch that comes first is seen then.
+                // Wake on a new epoch or on the timeout, whichever comes first.
                 let _ = tokio::time::timeout(LOOK_PAUSE, epochs.changed()).await;
             }
         }

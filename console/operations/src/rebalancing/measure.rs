@@ -1,5 +1,5 @@
-//! How much is where: rows and bytes of the parts of a colocation group, asked of the servers. What the
-//! servers estimate is enough for slots; rows by key are counted where a goal needs them.
+//! Measures the rows and bytes in each piece of a colocation group. Server estimates suffice for
+//! slots; rows are counted by key when a goal requires it.
 
 use super::Rebalancing;
 use crate::view::text;
@@ -18,32 +18,32 @@ use shardline_model::{
 use shardline_rebalancer::plan::{GroupSizes, Piece, Weight, sizes::key_of_texts};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Slots of one piece where nobody counts rows.
+/// Slots per piece when sizes are estimated.
 const SLOTS_PER_PIECE: u16 = 16;
-/// Pieces that the rows of one shard in a range placement are cut into.
+/// Number of pieces into which one shard's rows of a range placement are split.
 const CUTS_PER_SHARD: u64 = 64;
-/// Values of a list that are counted one by one.
+/// Maximum number of list values counted individually.
 const VALUES_MAX: usize = 10_000;
 
-/// How exactly something is to be measured.
+/// The accuracy of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exactness {
-    /// By the servers' estimates.
+    /// Use the servers' estimates.
     Estimate,
-    /// Rows are counted by key.
+    /// Count rows by key.
     Count,
 }
 
-/// A group's tables on one shard.
+/// The size of a group's tables on one shard.
 struct OnShard {
-    /// Of all tables.
+    /// Total over all tables.
     all: Weight,
-    /// The table with the most rows, and these.
+    /// The table with the most rows, and its row count.
     largest: Option<(Arc<Table>, u64)>,
 }
 
 impl Rebalancing {
-    /// The sizes of one group.
+    /// Measures one colocation group.
     pub(crate) async fn measure(
         &self,
         catalog: &Catalog,
@@ -80,7 +80,7 @@ impl Rebalancing {
     }
 }
 
-/// Pieces in the order of their keys, so that neighbours go together.
+/// Sorts pieces by key, so that adjacent pieces move together.
 fn in_order(mut pieces: Vec<Piece>, group: &ColocationGroup) -> Vec<Piece> {
     use shardline_model::placement::compare_keys;
     use std::cmp::Ordering;
@@ -103,7 +103,7 @@ fn in_order(mut pieces: Vec<Piece>, group: &ColocationGroup) -> Vec<Piece> {
     pieces
 }
 
-/// What a shard's server says of the tables' sizes.
+/// Reads the server's size estimates for `tables`.
 async fn on_shard(tables: &[Arc<Table>], server: &mut Server) -> Result<OnShard, OperationError> {
     let mut on = OnShard { all: Weight::default(), largest: None };
     for table in tables {
@@ -127,8 +127,8 @@ async fn on_shard(tables: &[Arc<Table>], server: &mut Server) -> Result<OnShard,
 }
 
 impl OnShard {
-    /// The weight of so many rows of the largest table, with what the others have beside them. What the
-    /// server estimates tells the proportion only: it may hold rows of others, on their way.
+    /// Scales `rows` of the largest table to a weight for all tables. The server's estimates give
+    /// only the ratio, because the shard may hold unowned rows during a move.
     fn weight(&self, rows: u64) -> Weight {
         let of = self.largest_rows();
         if of == 0 {
@@ -142,7 +142,7 @@ impl OnShard {
     }
 }
 
-/// The shard's slots, a few at a time; all slots weigh the same.
+/// Groups the shard's slots into small pieces, assuming that all slots are the same size.
 fn slots(group: &ColocationGroup, shard: ShardId, on: &OnShard) -> Vec<Piece> {
     let Placement::Hash(map) = &group.placement else { return Vec::new() };
     let has = map.owners().iter().filter(|owner| **owner == shard).count() as u64;
@@ -162,7 +162,7 @@ fn slots(group: &ColocationGroup, shard: ShardId, on: &OnShard) -> Vec<Piece> {
     pieces
 }
 
-/// The shard's slots one by one, with the rows of each.
+/// Returns one piece per slot that the shard owns, with its rows counted.
 async fn counted_slots(
     group: &ColocationGroup,
     shard: ShardId,
@@ -191,7 +191,7 @@ async fn counted_slots(
     Ok((0..SLOTS).filter(mine).map(piece).collect())
 }
 
-/// The shard's intervals, cut at keys that lie evenly among its rows.
+/// Splits the shard's ranges into pieces of about equal row count.
 async fn intervals(
     group: &ColocationGroup,
     shard: ShardId,
@@ -212,7 +212,7 @@ async fn intervals(
     Ok(all.into_iter().map(piece).collect())
 }
 
-/// One interval as several, each with its rows, as far as keys differ.
+/// Splits one range about every `step` rows, as far as distinct keys allow.
 async fn cut(
     group: &ColocationGroup,
     on: &OnShard,
@@ -236,7 +236,7 @@ async fn cut(
     for row in server.rows(&sql).await? {
         let texts: Vec<&[u8]> = row.iter().filter_map(Option::as_deref).collect();
         let key = key_of_texts(&group.key_types, &texts);
-        // The lower bound itself cuts nothing off.
+        // A split at the lower bound would create an empty range.
         cuts.extend(key.filter(|key| start.as_ref() != Some(key) && cuts.last() != Some(key)));
     }
     let parts = cuts.len() as u64 + 1;
@@ -257,7 +257,7 @@ impl OnShard {
     }
 }
 
-/// The shard's values: listed ones, and those of DEFAULT that have the most rows.
+/// Returns pieces for the shard's list values, and for the largest values in `DEFAULT`.
 async fn values(
     group: &ColocationGroup,
     shard: ShardId,

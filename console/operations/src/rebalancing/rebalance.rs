@@ -1,5 +1,5 @@
-//! Jobs begin, and are steered: what is wanted of them goes into the catalog, where whoever drives them
-//! finds it.
+//! Starts and controls jobs. The desired state is written to the catalog, where the job's driver
+//! picks it up.
 
 use super::Rebalancing;
 use crate::{JobVerb, JobView, PlanRequest, StartRequest, Started, ThrottleRequest, UntilRequest};
@@ -15,31 +15,31 @@ use shardline_model::{
 use shardline_rebalancer::{plan::RebalancePlan, workflow::Step};
 use std::time::Duration;
 
-/// Attempts at a change of a job, which its driver changes too.
+/// Maximum attempts to update a job, which its driver updates concurrently.
 const ATTEMPTS_MAX: usize = 50;
-/// Plans that are made anew since the cluster has changed meanwhile.
+/// Maximum number of times to replan when the cluster changes during planning.
 const PLANS_MAX: usize = 10;
-/// How long comparing may take.
+/// Timeout for verification.
 const VERIFY_MAX: Duration = Duration::from_secs(3_600);
-/// How long a driver takes to tell of a failure.
+/// Time allowed for the driver to report a failure.
 const FAILURE_WAIT: Duration = Duration::from_millis(500);
-/// The state of moves that have not changed their owner.
+/// State of a move before its cutover.
 const INCOMING: &str = "incoming";
-/// In the summary of a job that waits for its cutover: a resumed one does too.
+/// Summary suffix of a job that waits for a manual cutover, so that it still does after a resume.
 const WAITS_FOR_CUTOVER: &str = " (waits for cutover)";
 
 impl Rebalancing {
-    /// Begins a job of a plan, or of a goal that is planned now.
+    /// Starts a job from an existing plan, or from a goal that is planned first.
     ///
     /// # Errors
-    /// The plan was made for another state of the cluster, or moves touch those of another job.
+    /// The plan is stale, or its moves overlap those of another job.
     pub async fn start(&self, request: StartRequest) -> Result<Started, OperationError> {
         let throttle = throttled(Throttle::default(), &request.throttle)?;
         let plan = match (request.plan, &request.goal) {
             (Some(plan), None) => plan,
             (None, Some(goal)) => self.plan_of_now(goal).await?,
             (Some(_), Some(_)) | (None, None) => {
-                return Err(OperationError::usage("give a plan, or say what is wanted"));
+                return Err(OperationError::usage("specify either a plan or a goal"));
             }
         };
         if !plan.is_current(&self.control.catalog()) {
@@ -47,11 +47,12 @@ impl Rebalancing {
                 shardline_admin::error::Problem::Stale,
                 "stale_plan",
                 format!(
-                    "the plan was made for catalog {}, and shards, tables or placements have changed since",
+                    "the plan is out of date: shards, tables or placements changed after catalog \
+                     version {}",
                     plan.epoch
                 ),
             )
-            .hint("make a new one: shardline rebalance plan"));
+            .hint("create a new plan: shardline rebalance plan"));
         }
         if plan.moves.is_empty() {
             return Ok(Started { job: None, table_jobs: Vec::new(), plan });
@@ -60,7 +61,7 @@ impl Rebalancing {
         Ok(Started { job: Some(self.job(id.0).await?), table_jobs: Vec::new(), plan })
     }
 
-    /// A plan that is current: other jobs may end while sizes are measured.
+    /// Plans until the result is current; other jobs may finish while sizes are measured.
     async fn plan_of_now(&self, goal: &PlanRequest) -> Result<RebalancePlan, OperationError> {
         let mut plan = self.plan(goal).await?;
         for _ in 0..PLANS_MAX {
@@ -92,16 +93,16 @@ impl Rebalancing {
         let create =
             Change::CreateJob { kind: JobKind::Partial, summary, created_unix_s: unix_s(), state };
         let id = self.control.propose(create).await?.job;
-        let id = id.ok_or_else(|| OperationError::failed("metadata", "the job has no number"))?;
+        let id = id.ok_or_else(|| OperationError::failed("metadata", "no job id was assigned"))?;
         let begin = Change::BeginMoves { job: id, moves: plan.new_moves() };
         if let Err(error) = self.control.propose(begin).await {
             self.give_up(id, &error.message).await?;
-            return Err(error.hint("shardline job list shows who is at work there"));
+            return Err(error.hint("run `shardline job list` to check for conflicting jobs"));
         }
         Ok(id)
     }
 
-    /// Ends a job that never has anything to do.
+    /// Cancels a job whose moves could not be created.
     async fn give_up(&self, id: JobId, reason: &str) -> Result<(), OperationError> {
         self.change_job(id, |_, job| {
             let mut reason = reason.to_owned();
@@ -112,20 +113,20 @@ impl Rebalancing {
         .await
     }
 
-    /// Says what is wanted of a job from now on.
+    /// Changes a job's desired state.
     ///
     /// # Errors
-    /// It is not possible as the job stands.
+    /// The job's current state does not allow `verb`.
     pub async fn job_verb(&self, id: u64, verb: JobVerb) -> Result<JobView, OperationError> {
         self.change_job(JobId(id), |catalog, job| wished(catalog, job, verb)).await?;
         self.job(id).await
     }
 
-    /// Compares both sides of a job's moves again and tells how the job is then: failed, with the row in
-    /// its error, when they differ.
+    /// Compares the source and target of a job's moves, and returns the job. If they differ, the
+    /// job fails and its error names the row.
     ///
     /// # Errors
-    /// Nothing can be compared now, or another process drives the job.
+    /// No move can be verified yet, or another process drives the job.
     pub async fn verify(&self, id: u64) -> Result<JobView, OperationError> {
         let catalog = self.control.catalog();
         let job = super::jobs::found(&catalog, id)?;
@@ -134,22 +135,21 @@ impl Rebalancing {
         let copied = copied.iter().filter(|one| one.copied && one.state == INCOMING);
         let copied: Vec<MoveId> = copied.map(|one| MoveId(one.id)).collect();
         if copied.is_empty() {
-            let message =
-                format!("job {id} has nothing that is copied and has not changed its owner");
+            let message = format!("job {id} has no copied data that is waiting for cutover");
             return Err(OperationError::precondition("not_now", message)
-                .hint("both sides are compared before each change of owner anyway"));
+                .hint("data is always verified automatically before cutover"));
         }
         let driver = self
             .driver
             .get()
             .filter(|driver| copied.iter().all(|id| driver.status().contains_key(id)));
         let driver = driver.ok_or_else(|| {
-            let who = job.state.owner.map_or_else(|| "nobody".to_owned(), |one| one.to_string());
+            let who = job.state.owner.map_or_else(|| "no proxy".to_owned(), |one| one.to_string());
             OperationError::precondition(
                 "elsewhere",
-                format!("job {id} is driven by {who}, not here"),
+                format!("job {id} is run by {who}, not by this process"),
             )
-            .hint("ask that proxy's API: shardline --api HOST:PORT; shardline status shows proxies")
+            .hint("use that proxy's API with --api HOST:PORT; `shardline status` lists proxies")
         })?;
         driver.verify_again(copied.iter().copied());
         let verifies = || {
@@ -163,21 +163,21 @@ impl Rebalancing {
         let begun = std::time::Instant::now();
         while verifies() {
             if begun.elapsed() > VERIFY_MAX {
-                let message = format!("job {id} is still being compared");
+                let message = format!("job {id} is still being verified");
                 return Err(OperationError::timed_out("verify", message)
                     .hint(format!("shardline rebalance status {id}")));
             }
             tokio::time::sleep(crate::control::LOOK_PAUSE).await;
         }
-        // A difference is in the catalog a moment later.
+        // A difference takes a short time to reach the catalog.
         tokio::time::sleep(FAILURE_WAIT).await;
         self.job(id).await
     }
 
-    /// Says how fast a job may be from now on.
+    /// Updates a job's throttle.
     ///
     /// # Errors
-    /// The job is over, or the window is none.
+    /// The job has ended, or the time window is invalid.
     pub async fn throttle(
         &self,
         id: u64,
@@ -207,7 +207,7 @@ impl Rebalancing {
             let from = job.since;
             match self.control.meta.propose(Change::SetJob { id, from, state }).await {
                 Ok(_) => return Ok(()),
-                // Its driver has been faster.
+                // The driver updated the job first.
                 Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
                     tokio::time::sleep(crate::control::LOOK_PAUSE).await;
                 }
@@ -218,7 +218,7 @@ impl Rebalancing {
                 }
             }
         }
-        Err(OperationError::failed("busy", format!("job {} changes all the time", id.0)))
+        Err(OperationError::failed("busy", format!("too many concurrent updates to job {}", id.0)))
     }
 }
 
@@ -226,19 +226,19 @@ fn check_open(job: &Job) -> Result<(), OperationError> {
     match job.state.phase.is_over() {
         true => Err(OperationError::precondition(
             "over",
-            format!("job {} is {}", job.id.0, job.state.phase),
+            format!("job {} has already ended ({})", job.id.0, job.state.phase),
         )
-        .hint("start another one: shardline rebalance start")),
+        .hint("start a new job: shardline rebalance start")),
         false => Ok(()),
     }
 }
 
-/// The verbs that are possible now.
+/// Returns the verbs that the job's current state allows.
 pub(super) fn possible(catalog: &Catalog, job: &Job) -> Vec<JobVerb> {
     JobVerb::ALL.into_iter().filter(|verb| wished(catalog, job, *verb).is_ok()).collect()
 }
 
-/// The state of a job for which this is wanted.
+/// Returns the job's state after `verb`, or why the verb is not allowed.
 fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, OperationError> {
     check_open(job)?;
     let moves: Vec<MoveState> = catalog.transfers_of(job.id).map(|one| one.state).collect();
@@ -249,7 +249,8 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
         let firm = changes.any(|one| one.job == job.id && one.stage.is_firm());
         if verb != JobVerb::Cancel || firm {
             return refuse(format!(
-                "job {id} changes definitions: it can be cancelled before the first shard begins, and nothing else"
+                "job {id} is a schema change: it can only be cancelled, and only before it \
+                 starts on the first shard"
             ));
         }
         return Ok(JobState { wish: Wish::Cancel, ..job.state.clone() });
@@ -258,14 +259,14 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
     let any_purging = moves.contains(&MoveState::Purging);
     let all_moved = moves.iter().all(|state| !state.is_owned_by_source());
     if any_purging && verb != JobVerb::Resume {
-        return refuse(format!("job {id} is being finished; nothing goes back any more"));
+        return refuse(format!("job {id} is finishing and can no longer be rolled back"));
     }
     let wish = match verb {
         JobVerb::Pause => match job.state.wish {
             Wish::GoOn(_) | Wish::Finish => Wish::Pause,
-            Wish::Pause => return refuse(format!("job {id} is paused already")),
+            Wish::Pause => return refuse(format!("job {id} is already paused")),
             Wish::Cancel | Wish::RollBack => {
-                return refuse(format!("job {id} is on its way back, which is not paused"));
+                return refuse(format!("cannot pause job {id} during a rollback or cancel"));
             }
         },
         JobVerb::Resume => match (job.state.wish, phase) {
@@ -276,50 +277,50 @@ fn wished(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, Opera
             (Wish::Pause, _) => Wish::GoOn(Until::Moved),
             (wish, JobPhase::Failed) => wish,
             (Wish::GoOn(_) | Wish::Finish | Wish::Cancel | Wish::RollBack, _) => {
-                return refuse(format!("job {id} is {phase}; it is not paused and has not failed"));
+                return refuse(format!("job {id} is {phase}, not paused or failed"));
             }
         },
         JobVerb::Cutover if all_moved => {
-            return refuse(format!("everything of job {id} has changed its owner already"));
+            return refuse(format!("job {id} has already been cut over"));
         }
         JobVerb::Cutover => Wish::GoOn(Until::Moved),
         JobVerb::Rollback if !any_moved => {
             return Err(OperationError::precondition(
                 "not_now",
-                format!("nothing of job {id} has changed its owner yet"),
+                format!("cannot roll back job {id}: nothing has been cut over yet"),
             )
-            .hint(format!("give it up: shardline rebalance cancel {id}")));
+            .hint(format!("cancel it instead: shardline rebalance cancel {id}")));
         }
         JobVerb::Rollback => Wish::RollBack,
         JobVerb::Finish if !all_moved || moves.is_empty() => {
             return Err(OperationError::precondition(
                 "not_now",
-                format!("not everything of job {id} has changed its owner yet"),
+                format!("cannot finish job {id}: its cutover is not complete"),
             )
-            .hint(format!("shardline rebalance cutover {id}, or wait: shardline job wait {id}")));
+            .hint(format!("run `shardline rebalance cutover {id}` or `shardline job wait {id}`")));
         }
         JobVerb::Finish => Wish::Finish,
         JobVerb::Cancel if any_moved => {
             return Err(OperationError::precondition(
                 "not_now",
-                format!("data of job {id} has changed its owner already"),
+                format!("cannot cancel job {id}: data has already been cut over"),
             )
-            .hint(format!("bring it back: shardline rebalance rollback {id}")));
+            .hint(format!("roll it back instead: shardline rebalance rollback {id}")));
         }
         JobVerb::Cancel => Wish::Cancel,
     };
     let mut state = JobState { wish, ..job.state.clone() };
     if moves.is_empty() {
-        // It never had any, or its last step was not written.
+        // The job never had moves, or its final state was not written.
         state.phase = JobPhase::Cancelled;
     } else if phase == JobPhase::Failed {
-        // It is driven again.
+        // Clear the failure so that a driver picks the job up again.
         (state.phase, state.owner) = (JobPhase::Preparing, None);
     }
     Ok(state)
 }
 
-/// The throttle with what is named changed.
+/// Applies the fields that are set in `request` to a throttle.
 pub(crate) fn throttled(
     old: Throttle,
     request: &ThrottleRequest,
@@ -342,10 +343,10 @@ pub(crate) fn throttled(
     })
 }
 
-/// `01:00-05:00`: minutes of the day.
+/// Parses a window such as `01:00-05:00` into minutes after midnight.
 fn window(text: &str) -> Result<(u16, u16), OperationError> {
     let wrong =
-        || OperationError::usage(format!("{text:?} is no window; write 01:00-05:00 or always"));
+        || OperationError::usage(format!("invalid window {text:?}; use 01:00-05:00 or always"));
     let minute = |text: &str| {
         let (hours, minutes) = text.trim().split_once(':')?;
         let (hours, minutes): (u16, u16) = (hours.parse().ok()?, minutes.parse().ok()?);

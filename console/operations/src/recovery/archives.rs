@@ -1,5 +1,5 @@
-//! The continuous archive: whether there is one, how it does, and backups of moments that are over. The process that
-//! supervises servers keeps it.
+//! The continuous archive for point-in-time recovery: its settings, its status, and backups of past
+//! points in time. The process that leads supervision runs the archiver.
 
 use super::{Recovery, backups::entry};
 use crate::control::{definitions, keeping::Kept};
@@ -34,31 +34,31 @@ use std::{
 };
 
 const ARCHIVE: &str = "archive";
-/// Between two looks at whether there is to be one.
+/// Interval between checks for changed archive settings.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
-/// Dumps are at most a month apart, and moments stay for at most a year.
+/// Maximum interval between base backups, in hours (31 days).
 const DUMP_EVERY_H_MAX: u32 = 744;
 const KEEP_DAYS_MAX: u32 = 366;
-/// How long a cluster may take to be what it was.
+/// Timeout for restoring a temporary cluster to a point in time.
 const BACK_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// An archive that is wanted.
+/// Settings of the continuous archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ArchiveSettings {
-    /// Its folder, on the machine of the process that keeps it: best one that all have. That of the cluster when not
-    /// named.
+    /// Archive directory on the archiver's host, ideally on storage that all hosts share. Defaults
+    /// to `archive` in the cluster's backup directory.
     pub to: Option<String>,
-    /// Hours from one dump of a shard to the next.
+    /// Interval between full dumps of each shard, in hours (1 to 744).
     pub dump_every_h: u32,
-    /// Days that can be brought back.
+    /// Point-in-time recovery window, in days (1 to 366).
     pub keep_days: u32,
-    /// Copy the files of servers on that machine, which come back much faster than statements and only into servers of
-    /// the same version. Those elsewhere are dumped as statements.
+    /// Take physical dumps of servers on the archiver's host. They restore much faster than logical
+    /// dumps, but only into the same server version. Remote servers get logical dumps.
     pub files: bool,
-    /// Where it is copied to all the time, as `s3://BUCKET/PREFIX`.
+    /// Location to which the archive is continuously copied, as `s3://BUCKET/PREFIX`.
     pub copy_to: Option<String>,
-    /// Public keys, as `age1...`, that the copy is encrypted for.
+    /// Public keys (`age1...`) used to encrypt the copy.
     pub encrypt_for: Vec<String>,
 }
 
@@ -75,40 +75,40 @@ impl Default for ArchiveSettings {
     }
 }
 
-/// The archive, and how it does.
+/// The settings and status of the continuous archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ArchiveView {
-    /// What is wanted; None where there is to be none.
+    /// Archive settings; null if archiving is disabled.
     pub settings: Option<ArchiveSettings>,
-    /// The first moment that can be brought back.
+    /// Earliest recoverable time, in Unix seconds.
     pub first_unix_s: Option<u64>,
-    /// The last one.
+    /// Latest recoverable time, in Unix seconds.
     pub last_unix_s: Option<u64>,
-    /// Seconds since then.
+    /// Seconds since the latest recoverable time.
     pub behind_s: Option<u64>,
-    /// Up to when it is copied, as far as this process knows.
+    /// Time that the S3 copy has reached, in Unix seconds, if this process knows it.
     pub copied_unix_s: Option<u64>,
-    /// The length of its files, where this process has them.
+    /// Size of the archive files visible to this process, in bytes.
     pub bytes: u64,
-    /// The newest dump of each shard.
+    /// Newest dump of each shard, by shard name.
     pub dumps: BTreeMap<String, DumpView>,
-    /// What is in the way now, as far as this process knows.
+    /// Current archiving error, if this process knows of one.
     pub trouble: Option<String>,
 }
 
-/// A dump of one shard.
+/// A full dump of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DumpView {
-    /// What it is.
+    /// Dump format: logical (statements) or physical (files).
     pub form: Form,
-    /// When it was begun.
+    /// Start time, in Unix seconds.
     pub began_unix_s: u64,
-    /// The length of its file.
+    /// File size, in bytes.
     pub bytes: u64,
 }
 
-/// The settings as they are kept.
+/// The stored form of the archive settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Noted {
@@ -121,30 +121,30 @@ impl ArchiveSettings {
         let within = |value: u32, max: u32| (1..=max).contains(&value);
         match () {
             () if !within(self.dump_every_h, DUMP_EVERY_H_MAX) => Err(OperationError::usage(
-                format!("a shard is dumped every 1 to {DUMP_EVERY_H_MAX} hours"),
+                format!("the dump interval must be 1 to {DUMP_EVERY_H_MAX} hours"),
             )),
             () if !within(self.keep_days, KEEP_DAYS_MAX) => {
-                Err(OperationError::usage(format!("moments stay for 1 to {KEEP_DAYS_MAX} days")))
+                Err(OperationError::usage(format!("retention must be 1 to {KEEP_DAYS_MAX} days")))
             }
             () => self.copies().map(|_| ()),
         }
     }
 
-    /// Where it is copied to.
+    /// Returns the S3 copy destination, if one is configured.
     fn copies(&self) -> Result<Option<Copies>, OperationError> {
         let recipients = Recipients::parse(&self.encrypt_for)?;
         match &self.copy_to {
             None if recipients.is_empty() => Ok(None),
-            None => Err(OperationError::usage("only a copy is encrypted: name its place")),
+            None => Err(OperationError::usage("encryption requires an S3 copy location")),
             Some(place) if !place.starts_with(SCHEME) => {
-                Err(OperationError::usage("copies go to s3://BUCKET/PREFIX"))
+                Err(OperationError::usage("the copy location must be s3://BUCKET/PREFIX"))
             }
             Some(place) => Ok(Some(Copies { bucket: Bucket::at(place)?, recipients })),
         }
     }
 }
 
-/// An archive that is being kept here.
+/// An archiver task running in this process.
 struct Keeping {
     settings: ArchiveSettings,
     stop: Shutdown,
@@ -156,7 +156,7 @@ impl Recovery {
         self.control.kept(ARCHIVE).pop()
     }
 
-    /// Seconds that could not be brought back now; None where there is to be no archive.
+    /// Returns the archive lag in seconds; `None` if archiving is disabled.
     pub(crate) async fn archive_behind_s(&self) -> Option<u64> {
         let Noted { settings, since_unix_s } = self.archive_settings()?.value;
         let place = Place::at(&self.archive_folder(&settings).ok()?).ok()?;
@@ -171,16 +171,16 @@ impl Recovery {
             (None, Some(own), _) => Ok(own.join(ARCHIVE)),
             (None, None, Some(local)) => Ok(local.backups().join(ARCHIVE)),
             (None, None, None) => {
-                Err(OperationError::usage("this process has no folder for an archive")
-                    .hint("name one on its machine: --to /backups/archive"))
+                Err(OperationError::usage("this process has no default archive directory")
+                    .hint("specify a directory on its host: --to /backups/archive"))
             }
         }
     }
 
-    /// The archive, and how it does.
+    /// Returns the archive's settings and status.
     ///
     /// # Errors
-    /// Its files cannot be read.
+    /// The archive files cannot be read.
     pub async fn archive(&self) -> Result<ArchiveView, OperationError> {
         let Some(settings) = self.archive_settings().map(|kept| kept.value.settings) else {
             return Ok(ArchiveView::default());
@@ -197,7 +197,7 @@ impl Recovery {
             });
             Ok::<_, OperationError>((place.ends()?, place.bytes(), dumps.collect()))
         });
-        let broken = |error| OperationError::failed("broken", format!("a look ended: {error}"));
+        let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
         let (ends, bytes, dumps) = looked.await.map_err(broken)??;
         let last_unix_s = ends.as_ref().map(|(_, last)| last.at_ms / 1_000);
         let health = self.archive_health.lock().clone();
@@ -213,10 +213,10 @@ impl Recovery {
         })
     }
 
-    /// Begins an archive, or changes how it is kept.
+    /// Enables archiving or changes its settings.
     ///
     /// # Errors
-    /// It contradicts itself.
+    /// The settings are invalid.
     pub async fn set_archive(
         &self,
         settings: ArchiveSettings,
@@ -229,19 +229,19 @@ impl Recovery {
         self.archive().await
     }
 
-    /// Ends the archive; its files stay.
+    /// Disables archiving and keeps the existing files.
     ///
     /// # Errors
-    /// There is none.
+    /// Archiving is not enabled.
     pub async fn end_archive(&self) -> Result<ArchiveView, OperationError> {
         let view = self.archive().await?;
         match self.archive_settings() {
             Some(kept) => self.control.forget(ARCHIVE, ARCHIVE, kept.version).await.map(|()| view),
-            None => Err(OperationError::not_found("archive", "of this cluster")),
+            None => Err(OperationError::not_found("archive", "for this cluster")),
         }
     }
 
-    /// Keeps the archive while this process supervises the servers, until it is told to stop.
+    /// Runs the archiver while this process leads supervision, until `stop`.
     pub async fn keep_archive(self: Arc<Self>, stop: Shutdown) {
         let mut keeping = None::<Keeping>;
         while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
@@ -287,22 +287,22 @@ impl Recovery {
         let until = stop.clone();
         let task = self.runtime.spawn(async move {
             if let Err(error) = keeper.run(until).await {
-                tracing::warn!(%error, "the archive is not kept");
+                tracing::warn!(%error, "archiving failed");
                 health.lock().trouble = Some(error.message);
             }
         });
         Some(Keeping { settings, stop, task })
     }
 
-    /// A moment that the archive has.
+    /// Locates the point in time `at` in the archive.
     pub(crate) fn past_moment(&self, at: &str) -> Result<Archived, OperationError> {
         let settings = self.archive_settings().ok_or_else(|| {
-            OperationError::precondition("no_archive", "this cluster keeps no archive")
-                .hint("begin one: shardline backup archive set; it knows what comes from then on")
+            OperationError::precondition("no_archive", "continuous archiving is not enabled")
+                .hint("enable it with `shardline backup archive set`; it covers only later changes")
         })?;
         let at_ms = parse_ms(at).ok_or_else(|| {
-            OperationError::usage(format!("{at} is no moment"))
-                .hint("write it in UTC, as 2026-11-21 14:05:00")
+            OperationError::usage(format!("invalid point in time: {at}"))
+                .hint("use UTC, in the format 2026-11-21 14:05:00")
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
         let past = Past::find(&folder, Some(at_ms))?;
@@ -314,12 +314,12 @@ impl Keeping {
     async fn end(self) {
         self.stop.trigger();
         if let Err(error) = self.task.await {
-            tracing::warn!(%error, "the archive ended badly");
+            tracing::warn!(%error, "the archiver task ended abnormally");
         }
     }
 }
 
-/// A moment that is over.
+/// A point in time in the archive.
 pub(crate) struct Archived {
     folder: PathBuf,
     past: Past,
@@ -331,13 +331,13 @@ impl Archived {
         self.past.at_ms()
     }
 
-    /// Takes a backup of it: from a cluster that is started for it beside the backup, and removed again.
+    /// Backs up this point in time by restoring it into a temporary cluster next to the backup.
     pub(crate) async fn take(
         self,
         wanted: Wanted,
         progress: &Arc<Progress>,
     ) -> Result<Manifest, OperationError> {
-        progress.begin("brings all shards back as they were", 0);
+        progress.begin("restoring all shards to the point in time", 0);
         let dir = wanted.store.room().join(format!(".{}.past", wanted.id));
         let at = self.at_ms();
         let at = format!(
@@ -362,7 +362,7 @@ impl Archived {
     }
 }
 
-/// Views and stored programs of a cluster in a folder.
+/// Reads the views and stored programs of the cluster in `dir`.
 async fn besides_tables(
     dir: &Path,
     meta: &shardline_meta_client::MetaClient,
@@ -384,5 +384,5 @@ async fn besides_tables(
     Ok(all.into_iter().map(entry).collect())
 }
 
-/// How an archive does that is kept here, if any.
+/// Shared status of the archiver, if it runs in this process.
 pub(super) type ArchiveHealth = Arc<Mutex<Health>>;

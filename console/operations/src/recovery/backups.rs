@@ -1,5 +1,5 @@
-//! Backups: taken, listed, checked, removed. Each is in a folder on the machine of the process that took it; the
-//! catalog knows which there are and where.
+//! Creates, lists, verifies and deletes backups. A backup's files are in a directory on the host
+//! that took it, or in S3; the catalog records each backup and its location.
 
 use super::{
     Recovery,
@@ -27,64 +27,64 @@ use std::{
     time::Instant,
 };
 
-/// Backups that are remembered.
+/// Maximum number of backup records.
 const BACKUPS_MAX: usize = 500;
-/// Names of databases that a record has.
+/// Maximum number of database or table names listed in a record.
 const NAMES_MAX: usize = 200;
-/// A backup that can be restored.
+/// State of a backup or restore that succeeded.
 pub const COMPLETE: &str = "complete";
-/// Something that has ended in vain.
+/// State of a backup, restore or verification that failed.
 pub const FAILED: &str = "failed";
-/// A check without findings.
+/// State of a verification that found no problems.
 pub const PASSED: &str = "passed";
 
-/// A backup that is wanted.
+/// A request to create a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupRequest {
-    /// A folder on the server's machine, or `s3://BUCKET/PREFIX`; the folder of the cluster when not named.
+    /// Directory on the API host, or `s3://BUCKET/PREFIX`. Defaults to the backup directory.
     pub to: Option<String>,
-    /// These databases; all when not named.
+    /// Databases to back up. Defaults to all.
     pub databases: Vec<String>,
-    /// Sessions that read at a time.
+    /// Number of parallel reader sessions, from 1 to 32. Defaults to 4.
     pub workers: Option<u32>,
-    /// A moment that is over, in UTC, as `2026-11-21 14:05:00`: it comes out of the archive.
+    /// Past point in time to back up from the archive, in UTC, as `2026-11-21 14:05:00`.
     pub at: Option<String>,
-    /// Public keys, as `age1...`, that its rows are encrypted for.
+    /// Public keys (`age1...`) used to encrypt the row data.
     pub encrypt_for: Vec<String>,
 }
 
-/// How thoroughly a backup is checked.
+/// Options for verifying a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct VerifyRequest {
-    /// Restore it into a cluster that is started for it, and compare all rows.
+    /// Also restore the backup into a temporary cluster and compare all rows.
     pub restore: bool,
-    /// Shards of that cluster; as many as there were when not named.
+    /// Number of shards in the temporary cluster. Defaults to the number in the backup.
     pub shards: Option<u32>,
-    /// Files that are read at a time.
+    /// Number of files read in parallel, from 1 to 32. Defaults to 4.
     pub workers: Option<u32>,
-    /// A file with secret keys on the server's machine. Without it only the bytes of an encrypted backup are compared.
+    /// Private key file on the API host. Without it, an encrypted backup's rows are not read.
     pub identity: Option<String>,
 }
 
-/// What a check has found.
+/// The result of verifying a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VerificationView {
     /// `running`, `passed`, `failed` or `interrupted`.
     pub state: String,
-    /// The life of the proxy whose process does it.
+    /// Proxy incarnation that runs the verification.
     pub by: String,
-    /// When it began.
+    /// Start time, in Unix seconds.
     pub began_unix_s: u64,
-    /// How long it took.
+    /// Duration, in milliseconds.
     pub took_ms: Option<u64>,
-    /// With a restore: from nothing to a cluster with all rows.
+    /// For a test restore, the time to a fully loaded new cluster, in milliseconds.
     pub recovery_ms: Option<u64>,
-    /// What is wrong.
+    /// Problems found.
     pub findings: Vec<String>,
-    /// Only bytes were compared: what they say is encrypted, and no key was named.
+    /// Whether only the ciphertext was verified, because no private key was given.
     pub sealed: bool,
 }
 
@@ -92,41 +92,41 @@ pub struct VerificationView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupView {
-    /// Its name.
+    /// Backup id.
     pub id: String,
     /// `running`, `complete`, `failed` or `interrupted`.
     pub state: String,
-    /// The folder that it is in, or `s3://BUCKET/PREFIX`.
+    /// Location: a directory or `s3://BUCKET/PREFIX`.
     pub place: String,
-    /// Whether its rows are encrypted.
+    /// Whether the row data is encrypted.
     pub encrypted: bool,
-    /// The life of the proxy whose process took it.
+    /// Proxy incarnation that took the backup.
     pub by: String,
-    /// The schedule that wanted it.
+    /// Schedule that created the backup; null for a manual backup.
     pub schedule: Option<String>,
-    /// When it began.
+    /// Start time, in Unix seconds.
     pub began_unix_s: u64,
-    /// The moment of all its rows.
+    /// Point in time of the consistent snapshot, in Unix seconds.
     pub moment_unix_s: Option<u64>,
-    /// Seconds since that moment.
+    /// Age of the snapshot, in seconds.
     pub age_s: Option<u64>,
-    /// How long it took.
+    /// Duration, in milliseconds.
     pub took_ms: Option<u64>,
-    /// Its databases.
+    /// Databases in the backup (the first 200).
     pub databases: Vec<String>,
-    /// Its tables.
+    /// Number of tables.
     pub tables: u64,
-    /// Its rows.
+    /// Number of rows.
     pub rows: u64,
-    /// The length of its files.
+    /// Total file size, in bytes.
     pub bytes: u64,
-    /// Why it failed.
+    /// Error message, if the backup failed.
     pub error: Option<String>,
-    /// Tables of the shards' servers that the cluster has not registered, and that it therefore lacks.
+    /// Tables that exist on a shard but not in the catalog, and so are not in the backup.
     pub omitted: Vec<String>,
-    /// The last check.
+    /// Most recent verification.
     pub verification: Option<VerificationView>,
-    /// How far it, or its check, is.
+    /// Progress of the running backup or verification.
     pub progress: Option<ProgressView>,
 }
 
@@ -148,7 +148,7 @@ impl BackupView {
     }
 }
 
-/// A definition as backups have it.
+/// Converts an object definition to a manifest entry.
 pub(super) fn entry([kind, database, name, create]: [String; 4]) -> DefinitionEntry {
     DefinitionEntry { kind, database, name, create }
 }
@@ -158,33 +158,32 @@ fn millis(since: Instant) -> u64 {
 }
 
 fn check_name(id: &str) -> String {
-    format!("the check of backup {id}")
+    format!("verification of backup {id}")
 }
 
-/// The secret keys in a file of this machine; none when none is named.
+/// Reads private keys from a local file; returns no keys if `path` is `None`.
 pub(super) fn keys(path: Option<&str>) -> Result<Identities, OperationError> {
     path.map_or_else(|| Ok(Identities::default()), |path| Identities::read(Path::new(path)))
 }
 
-/// What somebody is told who wants rows without a key.
+/// The error for reading an encrypted backup without a key.
 pub(super) fn sealed() -> OperationError {
-    OperationError::precondition("encrypted", "its rows are encrypted").hint(
-        "name a file with the secret key, on the server's machine: --identity /mnt/key/backup.key",
-    )
+    OperationError::precondition("encrypted", "the backup is encrypted")
+        .hint("specify the private key file on the API host: --identity /mnt/key/backup.key")
 }
 
 impl Recovery {
-    /// The folder for backups that this process was given.
+    /// Returns this process's default backup directory.
     fn own_backups(&self) -> Option<PathBuf> {
         self.backup_folder.get().cloned().or_else(|| Some(self.local.get()?.backups()))
     }
 
-    /// A place with backups.
+    /// Opens a backup location.
     pub(crate) fn store(&self, place: &str) -> Result<Store, OperationError> {
         Store::at(place, self.own_backups().unwrap_or_else(std::env::temp_dir))
     }
 
-    /// All backups, the newest first.
+    /// Lists backups, newest first.
     pub async fn backups(&self) -> Vec<BackupView> {
         let mut all: Vec<BackupView> = self.noted();
         all.reverse();
@@ -196,18 +195,18 @@ impl Recovery {
         all.into_iter().map(|backup| self.seen(backup, living.as_ref())).collect()
     }
 
-    /// One backup.
+    /// Returns a backup.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// The backup does not exist.
     pub async fn backup(&self, id: &str) -> Result<BackupView, OperationError> {
         let found = self.backups().await.into_iter().find(|backup| backup.id == id);
         found.ok_or_else(|| {
-            OperationError::not_found("backup", id).hint("shardline backup list shows them")
+            OperationError::not_found("backup", id).hint("run `shardline backup list`")
         })
     }
 
-    /// A record with what is known now.
+    /// Adds the current age, progress and interrupted state to a stored record.
     fn seen(&self, mut backup: BackupView, living: Option<&BTreeSet<String>>) -> BackupView {
         let gone = |by: &String| living.is_some_and(|living| !living.contains(by));
         backup.age_s = backup.moment_unix_s.map(|moment| unix_s().saturating_sub(moment));
@@ -224,10 +223,10 @@ impl Recovery {
         backup
     }
 
-    /// Begins a backup; it goes on when the caller goes away.
+    /// Starts a backup in the background.
     ///
     /// # Errors
-    /// Another one runs here, no folder is named, or there are too many.
+    /// Another backup task is running here, no location is set, or there are too many backups.
     pub async fn create_backup(
         self: &Arc<Self>,
         request: BackupRequest,
@@ -235,7 +234,7 @@ impl Recovery {
         self.begin_backup(request, None).await
     }
 
-    /// The same for a schedule.
+    /// Starts a backup, optionally on behalf of a schedule.
     pub(crate) async fn begin_backup(
         self: &Arc<Self>,
         request: BackupRequest,
@@ -246,8 +245,8 @@ impl Recovery {
             (Some(to), _) => to.clone(),
             (None, Some(own)) => own.display().to_string(),
             (None, None) => {
-                return Err(OperationError::usage("this process has no folder for backups")
-                    .hint("name one on its machine: --to /backups"));
+                return Err(OperationError::usage("this process has no default backup directory")
+                    .hint("specify a directory on its host: --to /backups"));
             }
         };
         let (store, recipients) = (self.store(&place)?, Recipients::parse(&request.encrypt_for)?);
@@ -306,10 +305,10 @@ impl Recovery {
             Ok(manifest) => {
                 backup.holds(&manifest);
                 COMPLETE.clone_into(&mut backup.state);
-                tracing::info!(id = backup.id, rows = backup.rows, "a backup is complete");
+                tracing::info!(id = backup.id, rows = backup.rows, "backup completed");
             }
             Err(error) => {
-                tracing::error!(id = backup.id, %error, "a backup has failed");
+                tracing::error!(id = backup.id, %error, "backup failed");
                 backup.error = Some(error.message);
                 FAILED.clone_into(&mut backup.state);
             }
@@ -318,7 +317,7 @@ impl Recovery {
         self.note_at_last(&backup).await;
     }
 
-    /// Forgets the oldest attempt that failed when there are many records.
+    /// At the record limit, drops the record of the oldest failed backup.
     async fn make_room(&self) -> Result<(), OperationError> {
         let all: Vec<BackupView> = self.noted();
         if all.len() < BACKUPS_MAX {
@@ -328,19 +327,19 @@ impl Recovery {
             Some(old) => self.drop_noted::<BackupView>(&old.id).await,
             None => Err(OperationError::precondition(
                 "limit",
-                format!("there are {BACKUPS_MAX} backups"),
+                format!("the limit of {BACKUPS_MAX} backups is reached"),
             )
-            .hint("remove old ones: shardline backup delete ID")),
+            .hint("delete old backups: shardline backup delete ID")),
         }
     }
 
-    /// The program of the shards' servers, if this process runs them.
+    /// Returns the database server binary, if this process runs the shards' servers.
     pub(crate) fn server_program(&self) -> Option<&Path> {
         self.local.get().map(|local| local.program.as_path())
     }
 
-    /// The tables of these databases, or of all, that a server has and the catalog does not. A shard
-    /// that cannot be asked, and the tables past the limit, each get an entry that says so.
+    /// Lists tables of `databases` (all if empty) that are on a server but not in the catalog.
+    /// Unreachable shards and tables beyond the limit get placeholder entries.
     async fn unregistered_tables(&self, databases: &[String]) -> Vec<String> {
         let sql = format!(
             "SELECT table_schema, table_name FROM information_schema.tables \
@@ -369,7 +368,7 @@ impl Recovery {
         found.into_iter().take(NAMES_MAX).chain(more).chain(unasked).collect()
     }
 
-    /// Views and stored programs, as the oldest shard has them.
+    /// Reads the views and stored programs from the oldest shard.
     async fn besides_tables(&self) -> Result<Vec<DefinitionEntry>, OperationError> {
         let catalog = self.control.catalog();
         let Some(shard) = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id))
@@ -382,10 +381,10 @@ impl Recovery {
         Ok(all.into_iter().map(entry).collect())
     }
 
-    /// Begins to check a backup; it goes on when the caller goes away.
+    /// Starts verifying a backup in the background.
     ///
     /// # Errors
-    /// It is not complete, or something else runs here.
+    /// The backup is not complete, or another backup task is running in this process.
     pub async fn verify_backup(
         self: &Arc<Self>,
         id: &str,
@@ -444,35 +443,35 @@ impl Recovery {
         self.note_at_last(&backup).await;
     }
 
-    /// A backup that can be restored.
+    /// Returns the backup if it is complete.
     pub(crate) async fn complete_backup(&self, id: &str) -> Result<BackupView, OperationError> {
         let backup = self.backup(id).await?;
         match backup.state.as_str() {
             COMPLETE => Ok(backup),
             state => {
-                let message = format!("backup {id} is {state}");
+                let message = format!("backup {id} is not complete (state: {state})");
                 Err(OperationError::precondition("not_complete", message))
             }
         }
     }
 
-    /// Removes a backup with its files, or what is left of an attempt.
+    /// Deletes a backup and its files, including those of a failed attempt.
     ///
     /// # Errors
-    /// It runs, or its files are not here.
+    /// The backup is in use, or its files are on another host.
     pub async fn delete_backup(&self, id: &str) -> Result<BackupView, OperationError> {
         let backup = self.backup(id).await?;
         if backup.state == RUNNING || backup.progress.is_some() {
             let message = format!("backup {id} is in use");
-            return Err(OperationError::precondition("busy", message).hint("wait until it is over"));
+            return Err(OperationError::precondition("busy", message).hint("retry when it is idle"));
         }
         let store = self.store(&backup.place)?;
         let removed = store.remove(id).await?;
         let elsewhere = store.folder().is_some_and(|folder| !folder.is_dir());
         if !removed && backup.state == COMPLETE && elsewhere {
-            let message = format!("there is no folder {} on this machine", backup.place);
+            let message = format!("directory {} does not exist on this host", backup.place);
             return Err(OperationError::precondition("elsewhere", message)
-                .hint("ask the process on the machine that has it"));
+                .hint("send the request to the API on the host that stores the backup"));
         }
         self.drop_noted::<BackupView>(id).await?;
         Ok(backup)

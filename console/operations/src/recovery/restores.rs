@@ -1,5 +1,5 @@
-//! Restores: planned, begun, watched. A backup goes into databases that are not there, or have no tables; what has
-//! some is replaced only when that is said twice. What an attempt that failed has left is replaced by the next.
+//! Plans, starts and monitors restores. A database with tables is replaced only with `overwrite`
+//! and a confirmation. Databases left by a failed restore are replaced without either.
 
 use super::{
     Recovery,
@@ -20,57 +20,57 @@ use shardline_base::unix_s;
 use shardline_model::catalog::Catalog;
 use std::{sync::Arc, time::Instant};
 
-/// Restores that are remembered.
+/// Maximum number of restore records.
 const RESTORES_MAX: usize = 100;
 
-/// A restore that is wanted.
+/// A request to restore a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreRequest {
-    /// The backup.
+    /// Backup id.
     pub backup: String,
-    /// The folder that it is in, or `s3://BUCKET/PREFIX`, where this cluster does not know it.
+    /// Directory or `s3://BUCKET/PREFIX` of a backup that is not in this cluster's catalog.
     pub from: Option<String>,
-    /// Replace databases that have tables.
+    /// Replace databases that already have tables.
     pub overwrite: bool,
-    /// With it: this cluster's name, so that it is said twice.
+    /// This cluster's name, required to confirm `overwrite`.
     pub confirm: Option<String>,
-    /// Sessions that write at a time.
+    /// Number of parallel writer sessions, from 1 to 32. Defaults to 4.
     pub workers: Option<u32>,
-    /// A file with secret keys on the server's machine, for an encrypted backup.
+    /// Private key file on the API host, for an encrypted backup.
     pub identity: Option<String>,
-    /// Bring accounts, users of the console, rules and settings too, those that are not there.
+    /// Also restore any missing SQL accounts, console users, rules and settings.
     pub configuration: bool,
 }
 
-/// What a restore would do.
+/// A preview of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RestorePlan {
-    /// The backup.
+    /// Backup id.
     pub backup: String,
-    /// The folder that it is in.
+    /// Location of the backup.
     pub place: String,
-    /// The cluster that it is of.
+    /// Name of the cluster that was backed up.
     pub from_cluster: String,
-    /// The cluster that it would go to.
+    /// Name of the target cluster.
     pub cluster: String,
-    /// The moment of all its rows.
+    /// Point in time of the backup's snapshot, in Unix seconds.
     pub moment_unix_s: u64,
-    /// The shards that there were.
+    /// Shards of the cluster that was backed up.
     pub shards_before: Vec<String>,
-    /// Those that there are.
+    /// Shards of the target cluster.
     pub shards: Vec<String>,
-    /// Databases that it would make.
+    /// Databases to restore.
     pub databases: Vec<String>,
-    /// Those of them that have tables: refused but for `overwrite`.
+    /// Databases that already have tables; replacing them requires `overwrite`.
     pub occupied: Vec<String>,
-    /// Those of them that a restore has left which did not end: they are made anew.
+    /// Databases left by an incomplete restore; they are re-created.
     pub leftover: Vec<String>,
-    /// Its tables.
+    /// Number of tables.
     pub tables: u64,
-    /// Its rows.
+    /// Number of rows.
     pub rows: u64,
-    /// The length of its files.
+    /// Total file size, in bytes.
     pub bytes: u64,
 }
 
@@ -78,29 +78,29 @@ pub struct RestorePlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RestoreView {
-    /// Its name.
+    /// Restore id.
     pub id: String,
-    /// The backup.
+    /// Backup id.
     pub backup: String,
     /// `running`, `complete`, `failed` or `interrupted`.
     pub state: String,
-    /// The life of the proxy whose process does it.
+    /// Proxy incarnation that runs the restore.
     pub by: String,
-    /// When it began.
+    /// Start time, in Unix seconds.
     pub began_unix_s: u64,
-    /// How long it took.
+    /// Duration, in milliseconds.
     pub took_ms: Option<u64>,
-    /// Databases that it writes; none before it has begun to.
+    /// Databases being restored; empty until writing starts.
     pub databases: Vec<String>,
-    /// Its tables.
+    /// Number of tables in the backup.
     pub tables: u64,
-    /// Its rows.
+    /// Number of rows in the backup.
     pub rows: u64,
-    /// Why it failed.
+    /// Error message, if the restore failed.
     pub error: Option<String>,
-    /// What of the backup could not be restored.
+    /// Parts of the backup that could not be restored.
     pub notes: Vec<String>,
-    /// How far it is.
+    /// Progress of the running restore.
     pub progress: Option<ProgressView>,
 }
 
@@ -113,7 +113,7 @@ impl Noted for RestoreView {
 }
 
 impl Recovery {
-    /// All restores, the newest first.
+    /// Lists restores, newest first.
     pub async fn restores(&self) -> Vec<RestoreView> {
         let mut all: Vec<RestoreView> = self.noted();
         all.reverse();
@@ -129,14 +129,14 @@ impl Recovery {
         all
     }
 
-    /// One restore.
+    /// Returns a restore.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// The restore does not exist.
     pub async fn restore(&self, id: &str) -> Result<RestoreView, OperationError> {
         let found = self.restores().await.into_iter().find(|one| one.id == id);
         found.ok_or_else(|| {
-            OperationError::not_found("restore", id).hint("shardline restore status shows them")
+            OperationError::not_found("restore", id).hint("run `shardline restore status`")
         })
     }
 
@@ -147,17 +147,17 @@ impl Recovery {
         };
         let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '-';
         if request.backup.is_empty() || !request.backup.chars().all(plain) {
-            return Err(OperationError::usage("a backup's name has digits, letters and dashes"));
+            return Err(OperationError::usage("a backup id must be letters, digits and dashes"));
         }
         let mut kept = self.store(&place)?.open(&request.backup).await?;
         kept.identities = keys(request.identity.as_deref())?;
         Ok(kept)
     }
 
-    /// What a restore would do.
+    /// Previews a restore without changing anything.
     ///
     /// # Errors
-    /// There is no such backup here.
+    /// The backup is not found.
     pub async fn plan_restore(
         &self,
         request: &RestoreRequest,
@@ -169,7 +169,7 @@ impl Recovery {
     async fn planned_restore(&self, kept: &store::Kept) -> RestorePlan {
         let (catalog, manifest): (Catalog, _) = (self.control.catalog(), &kept.manifest);
         let begun = self.restores().await;
-        // The newest restore that has written a database says what it is.
+        // The newest restore that wrote to a database decides whether it is a leftover.
         let is_left = |name: &String| {
             let last = begun.iter().find(|one| one.databases.contains(name));
             last.is_some_and(|last| last.state != COMPLETE && last.state != RUNNING)
@@ -193,10 +193,10 @@ impl Recovery {
         }
     }
 
-    /// Begins a restore; it goes on when the caller goes away.
+    /// Starts a restore in the background.
     ///
     /// # Errors
-    /// There is no such backup here, or what is there would be lost and nobody has said so twice.
+    /// The backup is not found, or existing tables would be lost without confirmation.
     pub async fn start_restore(
         self: &Arc<Self>,
         request: RestoreRequest,
@@ -243,7 +243,7 @@ impl Recovery {
         let begun = Instant::now();
         let restored = async {
             refuse_damaged(&kept, workers, &running.control.progress).await?;
-            // From here on it is this restore's, whatever becomes of it.
+            // From here on the databases belong to this restore, even if it fails.
             view.databases.clone_from(&plan.databases);
             self.note_work(&view).await?;
             let dropped = [&plan.occupied[..], &plan.leftover].concat();
@@ -260,7 +260,7 @@ impl Recovery {
                 COMPLETE.clone_into(&mut view.state);
             }
             Err(error) => {
-                tracing::error!(id = view.id, %error, "a restore has failed");
+                tracing::error!(id = view.id, %error, "restore failed");
                 view.error = Some(error.message);
                 FAILED.clone_into(&mut view.state);
             }
@@ -270,7 +270,7 @@ impl Recovery {
     }
 }
 
-/// What a restore does.
+/// The inputs of a restore task.
 struct Work {
     plan: RestorePlan,
     kept: Arc<store::Kept>,
@@ -291,8 +291,8 @@ async fn refuse_damaged(
     match check(kept, workers, progress).await?.first() {
         None => Ok(()),
         Some(finding) => {
-            let message = format!("the backup is damaged, and nothing was changed: {finding}");
-            Err(OperationError::precondition("damaged", message).hint("take an older one"))
+            let message = format!("the backup is damaged; nothing was changed: {finding}");
+            Err(OperationError::precondition("damaged", message).hint("use an older backup"))
         }
     }
 }
@@ -300,15 +300,15 @@ async fn refuse_damaged(
 fn check_consent(request: &RestoreRequest, plan: &RestorePlan) -> Result<(), OperationError> {
     let names = plan.occupied.join(", ");
     if !request.overwrite {
-        let message = format!("there are tables already in {names}");
+        let message = format!("tables already exist in {names}");
         return Err(OperationError::precondition("occupied", message).hint(
-            "restore into a new cluster: shardline up --dir NEW; or replace them with --overwrite",
+            "restore into a new cluster (shardline up --dir NEW), or replace them with --overwrite",
         ));
     }
     if request.confirm.as_ref() != Some(&plan.cluster) {
-        let message = format!("{names} would be lost: say it twice");
+        let message = format!("confirmation required: the data in {names} would be lost");
         return Err(OperationError::precondition("not_confirmed", message)
-            .hint(format!("confirm with the cluster's name, {}", plan.cluster)));
+            .hint(format!("confirm with the cluster name: {}", plan.cluster)));
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Backups that are taken again and again. The schedules are in the catalog; the process that supervises servers
-//! takes the backups, and each process removes old ones that are on its own machine.
+//! Scheduled backups. Schedules are stored in the catalog. The process that leads supervision takes
+//! the backups, and each process deletes the expired ones on its own host.
 
 use super::{
     Recovery,
@@ -14,34 +14,34 @@ use shardline_backup::logical::seal::Recipients;
 use shardline_base::unix_s;
 use std::sync::Arc;
 
-/// What has failed is tried again after so long.
+/// Delay before a failed backup is retried, in seconds.
 const RETRY_S: u64 = 900;
-/// Schedules of a cluster.
 const SCHEDULES_MAX: usize = 20;
-/// The longest time between two backups: a month.
+/// Maximum interval between backups, in hours (31 days).
 const EVERY_H_MAX: u32 = 744;
-/// Backups of one schedule that may stay.
+/// Maximum number of backups that one schedule can retain.
 const KEEP_MAX: u32 = 200;
 
-/// A backup that is taken again and again.
+/// A backup schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Schedule {
-    /// Its name: letters, digits, - and _.
+    /// Schedule name: 1 to 32 letters, digits, `-` or `_`.
     pub name: String,
-    /// Hours from one to the next.
+    /// Interval between backups, in hours (1 to 744).
     pub every_h: u32,
-    /// When, in minutes after midnight (UTC); the others are whole distances from it.
+    /// Time to which runs are aligned, in minutes after midnight UTC (0 to 1439).
     pub at_minute: u32,
-    /// How many complete ones stay; older ones are removed.
+    /// Number of complete backups to retain (1 to 200); older ones are deleted.
     pub keep: u32,
-    /// A folder on the machine of whoever takes it, or `s3://BUCKET/PREFIX`; the folder of the process when not named.
+    /// Directory on the host that takes the backup, or `s3://BUCKET/PREFIX`. Defaults to that
+    /// process's backup directory.
     pub to: Option<String>,
-    /// These databases; all when not named.
+    /// Databases to back up. Defaults to all.
     pub databases: Vec<String>,
-    /// Whether every byte of its files is read again afterwards.
+    /// Verify each backup by reading its files back in full.
     pub check: bool,
-    /// Public keys, as `age1...`, that rows are encrypted for.
+    /// Public keys (`age1...`) used to encrypt the row data.
     pub encrypt_for: Vec<String>,
 }
 
@@ -60,17 +60,17 @@ impl Default for Schedule {
     }
 }
 
-/// A schedule, and how it goes.
+/// A backup schedule and its status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ScheduleView {
-    /// What is wanted.
+    /// Schedule settings.
     pub schedule: Schedule,
-    /// When the next one is taken.
+    /// Time of the next backup, in Unix seconds.
     pub next_unix_s: u64,
-    /// Its newest complete backup.
+    /// Id of the newest complete backup.
     pub last: Option<String>,
-    /// For how long one has been missing.
+    /// How long a backup has been overdue, in seconds; null if none is.
     pub overdue_s: Option<u64>,
 }
 
@@ -79,14 +79,14 @@ impl Schedule {
         let good = |one: char| one.is_ascii_alphanumeric() || one == '-' || one == '_';
         let wrong = match () {
             () if self.name.is_empty() || self.name.len() > 32 || !self.name.chars().all(good) => {
-                "the name of a schedule has 1 to 32 letters, digits, - or _".to_owned()
+                "a schedule name must be 1 to 32 letters, digits, - or _".to_owned()
             }
             () if !(1..=EVERY_H_MAX).contains(&self.every_h) => {
-                format!("a backup is taken every 1 to {EVERY_H_MAX} hours")
+                format!("the backup interval must be 1 to {EVERY_H_MAX} hours")
             }
-            () if self.at_minute >= 24 * 60 => "a day has 1440 minutes".to_owned(),
+            () if self.at_minute >= 24 * 60 => "at_minute must be from 0 to 1439".to_owned(),
             () if !(1..=KEEP_MAX).contains(&self.keep) => {
-                format!("1 to {KEEP_MAX} backups of a schedule stay")
+                format!("keep must be from 1 to {KEEP_MAX}")
             }
             () => return Ok(()),
         };
@@ -97,8 +97,8 @@ impl Schedule {
         last_time(self.every_h, self.at_minute, now_unix_s)
     }
 
-    /// Whether one is to be taken now; the first is at once, so that a wrong folder is seen soon. `own` are its
-    /// backups, in any order.
+    /// Whether a backup is due. The first is due immediately, to reveal a wrong location early.
+    /// `own` holds this schedule's backups, in any order.
     fn is_due(&self, own: &[&BackupView], now_unix_s: u64) -> bool {
         let time = self.last_time(now_unix_s);
         let begun = own.iter().copied().filter(|backup| backup.began_unix_s >= time);
@@ -110,18 +110,18 @@ impl Schedule {
         newest.is_none_or(again)
     }
 
-    /// For how long a complete backup has been missing.
+    /// Returns how long a complete backup has been overdue, in seconds.
     fn overdue_s(&self, own: &[&BackupView], since_unix_s: u64, now_unix_s: u64) -> Option<u64> {
         let time = self.last_time(now_unix_s);
         let done = |one: &&&BackupView| one.state == COMPLETE && one.began_unix_s >= time;
         let missing = time >= since_unix_s && own.iter().find(done).is_none();
-        // What was missed before counts as well.
+        // Earlier missed runs count too.
         let last = own.iter().filter(|one| one.state == COMPLETE).map(|one| one.began_unix_s).max();
         let first = last.unwrap_or(since_unix_s) + u64::from(self.every_h) * 3_600;
         missing.then(|| now_unix_s.saturating_sub(first.min(time)))
     }
 
-    /// Those of its backups that are too many, oldest first.
+    /// Returns the complete backups beyond the retention count, oldest first.
     fn surplus<'a>(&self, own: &[&'a BackupView]) -> Vec<&'a BackupView> {
         let mut complete: Vec<&BackupView> =
             own.iter().copied().filter(|one| one.state == COMPLETE).collect();
@@ -131,14 +131,14 @@ impl Schedule {
     }
 }
 
-/// The last time at which something was to be done that is done every so many hours, whole distances from a minute
-/// after midnight (UTC). All in seconds since 1970.
+/// Returns the latest scheduled time, in Unix seconds, of a task that runs every `every_h` hours
+/// aligned to `at_minute` after midnight UTC.
 pub(crate) fn last_time(every_h: u32, at_minute: u32, now_unix_s: u64) -> u64 {
     let (every, at) = (u64::from(every_h) * 3_600, u64::from(at_minute) * 60);
     at + now_unix_s.saturating_sub(at) / every * every
 }
 
-/// A schedule as it is kept.
+/// The stored form of a schedule.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Noted {
@@ -151,7 +151,7 @@ fn of<'a>(all: &'a [BackupView], schedule: &Schedule) -> Vec<&'a BackupView> {
 }
 
 impl Recovery {
-    /// All schedules, by name.
+    /// Lists backup schedules by name.
     pub async fn schedules(&self) -> Vec<ScheduleView> {
         let schedules = self.noted_schedules();
         if schedules.is_empty() {
@@ -178,17 +178,17 @@ impl Recovery {
         self.control.kept(SCHEDULES)
     }
 
-    /// Adds a schedule, or replaces the one of its name.
+    /// Adds or replaces a schedule.
     ///
     /// # Errors
-    /// It contradicts itself, or there are too many.
+    /// The schedule is invalid, or there are too many schedules.
     pub async fn put_schedule(&self, schedule: Schedule) -> Result<ScheduleView, OperationError> {
         schedule.check()?;
         Recipients::parse(&schedule.encrypt_for)?;
         let known = self.noted_schedules();
         let old = known.iter().find(|kept| kept.name == schedule.name).map(|kept| kept.version);
         if old.is_none() && known.len() >= SCHEDULES_MAX {
-            let message = format!("there are {SCHEDULES_MAX} schedules");
+            let message = format!("the limit of {SCHEDULES_MAX} backup schedules is reached");
             return Err(OperationError::precondition("limit", message));
         }
         let noted = Noted { schedule, since_unix_s: unix_s() };
@@ -200,14 +200,14 @@ impl Recovery {
         let found = self.schedules().await.into_iter().find(|view| view.schedule.name == name);
         found.ok_or_else(|| {
             OperationError::not_found("backup schedule", name)
-                .hint("shardline backup schedule list shows them")
+                .hint("run `shardline backup schedule list`")
         })
     }
 
-    /// Ends a schedule; its backups stay.
+    /// Removes a schedule and keeps its backups.
     ///
     /// # Errors
-    /// There is none of this name.
+    /// The schedule does not exist.
     pub async fn drop_schedule(&self, name: &str) -> Result<ScheduleView, OperationError> {
         let view = self.schedule(name).await?;
         let kept = self.noted_schedules().into_iter().find(|kept| kept.name == name);
@@ -227,17 +227,17 @@ impl Recovery {
         for Noted { schedule, .. } in schedules.into_iter().map(|kept| kept.value) {
             let own = of(&backups, &schedule);
             if let Err(error) = self.keep_schedule(&schedule, &own).await {
-                tracing::warn!(schedule = schedule.name, %error, "a scheduled backup waits");
+                tracing::warn!(schedule = schedule.name, %error, "scheduled backup postponed");
             }
         }
     }
 
-    /// Whether this process is the one that does what is scheduled.
+    /// Whether this process leads supervision, and so runs the scheduled work.
     pub(crate) fn leads(&self) -> bool {
         self.supervisor.get().is_some_and(|supervisor| supervisor.leads())
     }
 
-    /// Whether this process is to remove a backup: it is on this machine, or where all reach it.
+    /// Whether this process deletes the backup: it is local, or it is in S3 and this process leads.
     fn keeps(&self, backup: &BackupView) -> bool {
         match self.store(&backup.place) {
             Ok(store) => match store.folder() {
@@ -254,11 +254,11 @@ impl Recovery {
         own: &[&BackupView],
     ) -> Result<(), OperationError> {
         for old in schedule.surplus(own) {
-            // One that stays is no reason to take no others.
+            // A failed deletion must not prevent new backups.
             if self.keeps(old)
                 && let Err(error) = self.delete_backup(&old.id).await
             {
-                tracing::warn!(id = old.id, %error, "an old backup is not removed");
+                tracing::warn!(id = old.id, %error, "cannot delete expired backup");
             }
         }
         let unchecked = |one: &&&BackupView| {
@@ -277,7 +277,7 @@ impl Recovery {
             encrypt_for: schedule.encrypt_for.clone(),
             ..BackupRequest::default()
         };
-        tracing::info!(schedule = schedule.name, "a scheduled backup begins");
+        tracing::info!(schedule = schedule.name, "starting scheduled backup");
         self.begin_backup(request, Some(schedule.name.clone())).await.map(|_| ())
     }
 }

@@ -1,4 +1,4 @@
-//! Which column a table should be sharded by: what statements ask for, and whether there are enough values to spread.
+//! Shard key advisor: ranks a table's columns by observed statements and by cardinality.
 
 use super::Statistics;
 use schemars::JsonSchema;
@@ -11,51 +11,51 @@ use shardline_model::{
 use shardline_proxy::server::advice::KeyTrial;
 use std::{cmp::Reverse, time::Duration};
 
-/// Rows that are looked at for different values.
+/// Number of rows sampled to count distinct values.
 const SAMPLED_ROWS: u64 = 10_000;
-/// Columns that are proposed.
+/// Maximum number of candidate columns.
 const CANDIDATES_MAX: usize = 8;
-/// Of fewer values for each shard some shards get much more than others.
+/// Minimum distinct values per shard; with fewer, the distribution is skewed.
 const VALUES_PER_SHARD: u64 = 20;
-/// So many rows say something about their values.
+/// Minimum sample size, in rows, for judging cardinality.
 const ROWS_MIN: u64 = 100;
 const ASK_MAX: Duration = Duration::from_secs(10);
 
-/// Shard keys for a table, the best first.
+/// Shard key recommendations for a table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyAdvice {
-    /// Calls of the table's statements that this process's proxy has seen.
+    /// Number of observed executions of statements that use the table.
     pub calls: u64,
-    /// The statement that does what comes first; None when nothing is worth it.
+    /// `ALTER TABLE` statement for the best candidate; null if no candidate is suitable.
     pub statement: Option<String>,
-    /// They.
+    /// Candidate columns, best first.
     pub candidates: Vec<KeyCandidate>,
 }
 
-/// A column as a shard key.
+/// A candidate shard key column.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct KeyCandidate {
-    /// Its name.
+    /// Column name.
     pub column: String,
-    /// The sharding clause.
+    /// Sharding clause for this column.
     pub clause: String,
-    /// The part of the calls that one shard would answer; 1 are all.
+    /// Fraction of executions that would run on a single shard, from 0 to 1.
     pub on_one_shard: f64,
-    /// Different values in the rows that were looked at.
+    /// Number of distinct values in the sampled rows.
     pub values: Option<u64>,
-    /// How many rows those were.
+    /// Number of rows sampled.
     pub rows: Option<u64>,
-    /// Whether these are too few to spread rows evenly.
+    /// Whether there are too few distinct values to distribute the rows evenly.
     pub few_values: bool,
-    /// Why the table cannot be spread so, as it is.
+    /// Why the table, as currently defined, cannot be sharded by this column.
     pub problem: Option<String>,
 }
 
 impl Statistics {
-    /// Shard keys for a table, by the statements that were seen and the values that it has.
+    /// Ranks a table's possible shard keys by observed statements and by cardinality.
     ///
     /// # Errors
-    /// There is no such table, this process has no proxy, or the table's server does not answer.
+    /// The table does not exist, this process has no proxy, or the server does not respond.
     pub async fn key_advice(
         &self,
         database: &str,
@@ -80,7 +80,7 @@ impl Statistics {
         let asked = self.count_values(&table, &mut candidates);
         let counted = tokio::time::timeout(ASK_MAX, asked).await;
         counted.map_err(|_| {
-            let message = format!("its server does not answer within {} s", ASK_MAX.as_secs());
+            let message = format!("the server did not respond within {} s", ASK_MAX.as_secs());
             OperationError::new(shardline_admin::error::Problem::Unavailable, "server", message)
         })??;
         let shards = catalog.shards.len() as u64;
@@ -103,7 +103,7 @@ impl Statistics {
         Ok(KeyAdvice { calls, statement, candidates })
     }
 
-    /// Counts the different values of the columns in some rows of one shard.
+    /// Counts each candidate's distinct values in a sample of rows from one shard.
     async fn count_values(
         &self,
         table: &Table,

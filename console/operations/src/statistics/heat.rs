@@ -1,5 +1,4 @@
-//! Where the load of a table is, over time: the transactions that proxies have sampled, added up by parts of the
-//! key space.
+//! Table heat maps: aggregates the proxies' sampled transactions by key range and time interval.
 
 use super::Statistics;
 use schemars::JsonSchema;
@@ -16,40 +15,40 @@ use shardline_model::{
 use shardline_rebalancer::plan::{Sample, plan_document::described};
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range};
 
-/// Parts of the key space that are told apart.
+/// Maximum number of key ranges.
 const PARTS_MAX: usize = 32;
-/// Steps of time that are told apart.
+/// Maximum number of time intervals.
 const STEPS_MAX: u64 = 60;
 
-/// The load of the keys of a table, and of those that are colocated with it.
+/// Load over time by key range, for a table and the tables colocated with it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HeatView {
-    /// The tables with these keys, as `database.table`.
+    /// Tables in the colocation group, as `database.table`.
     pub tables: Vec<String>,
-    /// When the first step begins.
+    /// Start of the first interval, in Unix seconds.
     pub from_unix_s: u64,
-    /// Seconds of a step.
+    /// Length of each interval, in seconds.
     pub step_s: u64,
-    /// Parts of the key space, in the order of the keys.
+    /// Key ranges, in key order.
     pub parts: Vec<HeatPart>,
-    /// Statements a second that named no key and went to all shards, step by step.
+    /// Statements per second that had no shard key and went to all shards, per interval.
     pub everywhere: Vec<f64>,
-    /// Proxies that did not answer.
+    /// Proxies that did not respond.
     pub missing: Vec<String>,
 }
 
-/// A part of the key space.
+/// The load on one range of the key space.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HeatPart {
-    /// Its keys.
+    /// Description of the slots, keys or values in the range.
     pub what: String,
-    /// Who owns them.
+    /// Shards that own the range.
     pub shards: Vec<String>,
-    /// Statements a second, step by step.
+    /// Statements per second, per interval.
     pub per_s: Vec<f64>,
 }
 
-/// The key space of a group as numbered units: slots, intervals, or listed values and the rest.
+/// A group's key space as numbered units: slots, ranges, or list values plus the default.
 struct KeySpace<'a> {
     group: &'a ColocationGroup,
     listed: Vec<&'a Key>,
@@ -88,7 +87,7 @@ impl<'a> KeySpace<'a> {
         }
     }
 
-    /// The parts that some keys are in. Those that were seen under another sharding function are in none.
+    /// Returns the parts that hold `keys`; none if sampled under another sharding function.
     fn parts_of(&self, keys: &SampledKeys) -> BTreeSet<usize> {
         let units: Vec<usize> = match (keys, &self.group.placement) {
             (SampledKeys::Slots(slots), Placement::Hash(_)) => {
@@ -103,7 +102,7 @@ impl<'a> KeySpace<'a> {
         units.into_iter().map(part).filter(|part| *part < self.parts.len()).collect()
     }
 
-    /// What a part is called, and who owns it.
+    /// Returns a part's description and the shards that own it.
     fn told(&self, part: &Range<usize>) -> (String, BTreeSet<ShardId>) {
         let (units, owners) = match &self.group.placement {
             Placement::Hash(map) => {
@@ -143,7 +142,7 @@ fn heat(
 ) -> HeatView {
     let step_s = minutes.div_ceil(STEPS_MAX).max(1) * 60;
     let steps = (minutes * 60).div_ceil(step_s);
-    // The minute that goes on is the last one.
+    // The last interval ends with the current minute.
     let end = now_unix_s / 60 * 60 + 60;
     let from_unix_s = end.saturating_sub(steps * step_s);
     let space = KeySpace::new(group);
@@ -195,10 +194,10 @@ fn heat(
 }
 
 impl Statistics {
-    /// Where the load of a sharded table was in the last minutes.
+    /// Returns the heat map of a sharded table for the last `minutes`.
     ///
     /// # Errors
-    /// There is no such table, it is not sharded, or the metadata service does not answer.
+    /// The table does not exist or is not sharded, or the metadata service is unreachable.
     pub async fn heat(
         &self,
         database: &str,
@@ -209,9 +208,9 @@ impl Statistics {
         let missing = || OperationError::not_found("table", format!("{database}.{name}"));
         let table = catalog.table(database, name).ok_or_else(missing)?;
         let group = table.group(&catalog).ok_or_else(|| {
-            let message = format!("{database}.{name} is not sharded: it has no parts");
+            let message = format!("{database}.{name} is not sharded, so it has no heat map");
             OperationError::precondition("not_sharded", message)
-                .hint(format!("shardline table show {database}.{name} says where it is"))
+                .hint(format!("to see its location, run `shardline table show {database}.{name}`"))
         })?;
         let (samples, missing) = self.samples().await?;
         Ok(HeatView { missing, ..heat(&catalog, group, &samples, minutes, unix_s()) })
@@ -259,7 +258,7 @@ mod tests {
         assert_eq!(seen.parts[0].what, "slots 0 to 511");
         assert_eq!(seen.parts[0].per_s, [[0.0; 8].as_slice(), &[0.5, 0.0]].concat());
         assert_eq!(seen.parts[1].per_s[8], 0.5);
-        // Half of the last minute is over.
+        // Only half of the last minute has elapsed.
         assert_eq!(seen.parts[31].per_s[9], 1.0);
         assert_eq!(seen.everywhere[8..], [0.0, 1.0]);
     }

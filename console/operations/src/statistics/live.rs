@@ -1,4 +1,4 @@
-//! What the proxy of this process sees: sessions, transactions, statements and what they cost.
+//! Live activity from the proxies: sessions, transactions and statement statistics.
 
 use super::{Statistics, together::OfAll};
 use crate::view::Listing;
@@ -16,75 +16,75 @@ use shardline_proxy::{
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// A server's number for a session that there is not.
+/// MySQL error number for an unknown session id.
 const NO_SUCH_THREAD: u16 = 1094;
 
-/// Rates of each second are kept for so long, by the proxies themselves.
+/// How long each proxy retains per-second metrics.
 const SECONDS_KEPT: Duration = Duration::from_secs(600);
-/// How long other proxies may take to tell theirs.
+/// Timeout for metrics from other proxies.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A session.
+/// A client session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SessionRow {
-    /// Its connection id, unique in the cluster.
+    /// Connection id, unique in the cluster.
     pub id: u32,
-    /// The id of its proxy.
+    /// Id of the proxy that serves the session.
     pub proxy: u32,
-    /// Its user.
+    /// SQL user name.
     pub user: String,
-    /// Its client's address.
+    /// Client address.
     pub host: String,
-    /// Its database.
+    /// Current database.
     pub database: Option<String>,
-    /// `Query`, `Sleep` ...
+    /// Current command, such as `Query` or `Sleep`.
     pub command: String,
-    /// How long it has been doing that.
+    /// Time spent in the current command, in milliseconds.
     pub elapsed_ms: u64,
-    /// What it waits for, if not for a shard.
+    /// What the session is waiting for, other than a shard.
     pub state: String,
-    /// What it runs, with marks in place of values; None for whoever may not see statements.
+    /// Running statement, with placeholders for values; null without the `statements` scope.
     pub statement: Option<String>,
-    /// Why it keeps connections to shards between its statements; None when it keeps none.
+    /// Why the session holds shard connections between statements; null if it holds none.
     pub pinned_by: Option<String>,
 }
 
-/// What is said about transactions: as SHOW TRANSACTIONS, by the names of its columns.
+/// A row of `SHOW TRANSACTIONS`, keyed by column name.
 pub type TransactionRow = BTreeMap<String, Option<String>>;
 
-/// How much of statements somebody may see.
+/// How much statement detail a caller may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sight {
-    /// That there were some.
+    /// Statistics only.
     Counts,
-    /// Their texts, with marks in place of values.
+    /// SQL text, with placeholders for values.
     Texts,
-    /// The values too.
+    /// SQL text including values.
     Values,
 }
 
-/// What would be done with a statement.
+/// The plan of a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlanView {
-    /// Line by line, as EXPLAIN SHARDING shows it.
+    /// Lines of the `EXPLAIN SHARDING` output.
     pub plan: Vec<String>,
-    /// How servers would run their parts, if they were asked.
+    /// Each shard's `EXPLAIN` output, if requested.
     #[serde(default)]
     pub servers: Vec<ServerPlanView>,
 }
 
-/// What a server says of its part of a statement.
+/// One shard's `EXPLAIN` output for its part of a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ServerPlanView {
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// What it would be sent.
+    /// SQL that the shard would receive.
     pub statement: String,
-    /// The columns of its EXPLAIN.
+    /// Column names of the `EXPLAIN` output.
     pub columns: Vec<String>,
-    /// The rows.
+    /// Rows of the `EXPLAIN` output.
     pub rows: Vec<Vec<Option<String>>>,
-    /// Why there are none.
+    /// Why there is no output.
     pub problem: Option<String>,
 }
 
@@ -99,135 +99,135 @@ impl From<ServerPlan> for ServerPlanView {
     }
 }
 
-/// Rates over time.
+/// A time series of statement metrics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SeriesView {
-    /// Seconds that a point stands for.
+    /// Length of each point's interval, in seconds.
     pub step_s: u64,
-    /// The points, the newest last.
+    /// Data points, oldest first.
     pub points: Vec<PointView>,
-    /// What is left out.
+    /// Data that is missing from the series, and why.
     #[serde(default)]
     pub missing: Vec<String>,
 }
 
-/// A digest: statements that differ in values alone.
+/// Statistics for one digest: statements that differ only in their values.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestView {
-    /// What it is called by.
+    /// Digest id, in hexadecimal.
     pub id: String,
-    /// The database it ran in.
+    /// Default database of the statements.
     pub database: Option<String>,
-    /// Its text, with marks in place of values; None for whoever may not see statements.
+    /// SQL text, with placeholders for values; null without the `statements` scope.
     pub text: Option<String>,
-    /// How often it ran.
+    /// Number of executions.
     pub calls: u64,
-    /// How often it failed.
+    /// Number of failed executions.
     pub errors: u64,
-    /// The time that it took, all together.
+    /// Total latency, in microseconds.
     pub total_us: u64,
-    /// The mean.
+    /// Mean latency, in microseconds.
     pub mean_us: u64,
-    /// Half of all calls took no longer.
+    /// Median latency, in microseconds.
     pub p50_us: Option<u64>,
-    /// Of a hundred all but one took no longer.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: Option<u64>,
-    /// The longest.
+    /// Maximum latency, in microseconds.
     pub max_us: u64,
-    /// Shards of a call, in the mean.
+    /// Mean number of shards per execution.
     pub shards_touched: f64,
-    /// Calls on more than one shard.
+    /// Number of cross-shard executions.
     pub several_shards: u64,
-    /// The first call.
+    /// Time of the first execution, in Unix seconds.
     pub first_unix_s: u64,
-    /// The last call.
+    /// Time of the last execution, in Unix seconds.
     pub last_unix_s: u64,
 }
 
-/// Digests.
+/// A list of digest statistics.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DigestListing {
-    /// The form's version.
+    /// Format version: `shardline/v1`.
     pub api_version: String,
-    /// `DigestList`.
+    /// Always `DigestList`.
     pub kind: String,
-    /// They.
+    /// Digests, in the requested order.
     pub items: Vec<DigestView>,
-    /// All that had to make room, in one.
+    /// Combined statistics of all evicted digests.
     pub other: Option<DigestView>,
-    /// Since when they are counted.
+    /// Time at which collection started, in Unix seconds.
     #[serde(rename = "since_unix_s")]
     pub since_unix_s: u64,
-    /// Proxies whose are left out.
+    /// Proxies whose statistics are missing.
     #[serde(default)]
     pub missing: Vec<String>,
 }
 
-/// A shard's part of a slow statement.
+/// One shard's timing in a slow statement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ShardTimeView {
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// From the statement's beginning to the end of the shard's answer; None when nobody looked.
+    /// Milliseconds from statement start to the end of the shard's response; null if not timed.
     pub ms: Option<f64>,
 }
 
 impl ShardTimeView {
-    /// For people.
+    /// Formats the timing for display.
     pub fn text(&self) -> String {
         let ms = self.ms.map_or_else(|| "?".to_owned(), |ms| format!("{ms} ms"));
         format!("{} {ms}", self.shard)
     }
 }
 
-/// A statement that took long.
+/// A slow statement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SlowView {
-    /// Counted from 1 in each proxy.
+    /// Sequence number, starting at 1 in each proxy.
     pub number: u64,
-    /// The proxy.
+    /// Id of the proxy that ran the statement.
     pub proxy: u32,
-    /// When it ended.
+    /// End time, in Unix seconds.
     pub unix_s: u64,
-    /// How long it took.
+    /// Latency, in milliseconds.
     pub ms: f64,
-    /// Its digest.
+    /// Digest id.
     pub digest: String,
-    /// The digest's text; None for whoever may not see statements.
+    /// SQL text, with placeholders for values; null without the `statements` scope.
     pub text: Option<String>,
-    /// The text with its values; None when it is long, and for whoever may not see values.
+    /// SQL text including values; null if it is too long, or without the `values` scope.
     #[serde(default)]
     pub sample: Option<String>,
-    /// The database it ran in.
+    /// Default database of the statement.
     pub database: Option<String>,
-    /// Who ran it.
+    /// SQL user name.
     pub user: String,
-    /// From where.
+    /// Client address.
     pub host: String,
-    /// In which session.
+    /// Session id.
     pub session: u32,
-    /// The number of its error.
+    /// MySQL error number; null if the statement succeeded.
     pub error: Option<u16>,
-    /// The shards it ran on.
+    /// Timing for each shard that the statement ran on.
     pub shards: Vec<ShardTimeView>,
 }
 
-/// By what digests are sorted.
+/// The sort order of digests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DigestOrder {
-    /// The time that they took.
+    /// By total latency.
     Time,
-    /// How often they ran.
+    /// By number of executions.
     Calls,
-    /// How often they failed.
+    /// By number of failed executions.
     Errors,
-    /// How long they took at worst, but for one in a hundred.
+    /// By 99th percentile latency.
     P99,
 }
 
 impl DigestOrder {
-    /// The order of a name.
+    /// Parses the name of a sort order.
     pub fn of(name: &str) -> Option<Self> {
         match name {
             "time" => Some(Self::Time),
@@ -240,17 +240,17 @@ impl DigestOrder {
 }
 
 impl Statistics {
-    /// The proxy of this process.
+    /// Returns the proxy in this process.
     ///
     /// # Errors
-    /// There is none.
+    /// This process has no proxy.
     pub fn inside(&self) -> Result<&Inside, OperationError> {
         self.inside.get().ok_or_else(|| {
-            OperationError::unavailable("no_proxy", "the process that answers has no proxy")
+            OperationError::unavailable("no_proxy", "this process does not run a proxy")
         })
     }
 
-    /// The sessions of all proxies.
+    /// Lists the sessions of all proxies, with their SQL text if `texts` is set.
     ///
     /// # Errors
     /// This process has no proxy.
@@ -260,10 +260,10 @@ impl Statistics {
         Ok(Listing { missing, ..Listing::of("SessionList", rows) })
     }
 
-    /// Ends a session of any proxy, or the statement that it runs.
+    /// Kills a session on any proxy, or only its running statement.
     ///
     /// # Errors
-    /// There is none of this id, or its proxy does not answer.
+    /// The session does not exist, or its proxy is unreachable.
     pub async fn kill_session(&self, id: u64, query_only: bool) -> Result<(), OperationError> {
         let kill = if query_only { Kill::Query } else { Kill::Connection };
         self.inside()?.kill(id, kill).await.map_err(|error| match error.number {
@@ -272,7 +272,7 @@ impl Statistics {
         })
     }
 
-    /// Transactions over several shards that are not done with.
+    /// Lists unfinished distributed transactions.
     ///
     /// # Errors
     /// This process has no proxy.
@@ -282,10 +282,10 @@ impl Statistics {
         Ok(table.rows.into_iter().map(row).collect())
     }
 
-    /// What would be done with a statement, and what servers say of their parts, if `servers`. It is not run.
+    /// Plans a statement without running it. `servers` adds each shard's `EXPLAIN` output.
     ///
     /// # Errors
-    /// It cannot be planned.
+    /// The statement cannot be planned.
     pub async fn explain(
         &self,
         database: Option<&str>,
@@ -299,10 +299,10 @@ impl Statistics {
         Ok(PlanView { plan, servers: servers.into_iter().map(ServerPlanView::from).collect() })
     }
 
-    /// Rates of all proxies: the last minutes from those that are there, else what the cluster keeps.
+    /// Returns cluster-wide metrics: from live proxies up to 10 minutes, else from history.
     ///
     /// # Errors
-    /// This process has no proxy, or the metadata service does not answer.
+    /// This process has no proxy, or the metadata service is unreachable.
     pub async fn series(&self, span: Duration) -> Result<SeriesView, OperationError> {
         let (step_s, points, missing) = match span <= SECONDS_KEPT {
             true => {
@@ -314,10 +314,10 @@ impl Statistics {
         Ok(SeriesView { step_s, points: points.iter().map(PointView::from).collect(), missing })
     }
 
-    /// Digests of all proxies.
+    /// Lists digest statistics, aggregated over all proxies.
     ///
     /// # Errors
-    /// This process has no proxy, or the metadata service does not answer.
+    /// This process has no proxy, or the metadata service is unreachable.
     pub async fn digests(
         &self,
         order: DigestOrder,
@@ -349,20 +349,20 @@ impl Statistics {
         })
     }
 
-    /// One digest.
+    /// Returns the statistics of one digest.
     ///
     /// # Errors
-    /// There is none of this id.
+    /// The digest does not exist.
     pub async fn digest(&self, id: &str, texts: bool) -> Result<DigestView, OperationError> {
         let (totals, _) = self.all_digests().await?.value;
         let found = totals.digests.iter().find(|stat| name(stat.id) == id);
         found.map(|stat| digest(stat, texts)).ok_or_else(|| OperationError::not_found("digest", id))
     }
 
-    /// Slow statements of all proxies, the newest first.
+    /// Lists the slow statements of all proxies, newest first.
     ///
     /// # Errors
-    /// This process has no proxy, or the metadata service does not answer.
+    /// This process has no proxy, or the metadata service is unreachable.
     pub async fn slow(
         &self,
         limit: usize,
@@ -374,7 +374,7 @@ impl Statistics {
         Ok(Listing { missing: slow.missing, ..Listing::of("SlowList", items) })
     }
 
-    /// A slow statement as it is shown.
+    /// Builds the view of a slow statement, with only the detail that `sight` allows.
     pub fn slow_view(&self, slow: &SlowStatement, sight: Sight) -> SlowView {
         slow_view(&self.control.catalog(), slow, sight)
     }
@@ -445,22 +445,22 @@ fn slow_view(catalog: &Catalog, slow: &SlowStatement, sight: Sight) -> SlowView 
     }
 }
 
-/// Rates of a moment.
+/// Statement metrics for one time interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PointView {
-    /// Its end, in seconds since 1970.
+    /// End of the interval, in Unix seconds.
     pub unix_s: u64,
-    /// Statements that ended in a second.
+    /// Statements completed per second.
     pub statements_per_s: f64,
-    /// Those that failed.
+    /// Statements failed per second.
     pub errors_per_s: f64,
-    /// Half of them took no longer, in microseconds.
+    /// Median latency, in microseconds.
     pub p50_us: Option<u64>,
-    /// Of a hundred all but one took no longer.
+    /// 99th percentile latency, in microseconds.
     pub p99_us: Option<u64>,
-    /// The most sessions.
+    /// Peak number of sessions.
     pub sessions: u64,
-    /// The most statements that ran at a time.
+    /// Peak number of concurrently running statements.
     pub running: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Transactions that the cluster's proxies have seen, of all of them.
+//! Collects the sampled transactions of all proxies.
 
 use super::{Statistics, together::told};
 use shardline_admin::error::{OperationError, Problem};
@@ -7,12 +7,12 @@ use shardline_proxy::telemetry::stats::SampledMinute;
 use shardline_rebalancer::plan::forecast::Sample;
 use std::time::Duration;
 
-/// The question to other proxies.
+/// Statement that fetches another proxy's samples.
 const QUESTION: &str = "CALL shardline.key_samples()";
-/// How long they may take.
+/// Timeout for samples from other proxies.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A minute as samples, each with its part of the minute's weight.
+/// Expands one minute's samples, each weighted by the transactions that it represents.
 fn of_minute(minute: SampledMinute) -> impl Iterator<Item = Sample> {
     let weight = minute.seen as f64 / minute.kept.len().max(1) as f64;
     let unix_s = minute.unix_s;
@@ -20,13 +20,13 @@ fn of_minute(minute: SampledMinute) -> impl Iterator<Item = Sample> {
 }
 
 impl Statistics {
-    /// Those of this process's proxy.
+    /// Returns the samples of this process's proxy.
     pub(crate) fn samples_here(&self) -> Vec<Sample> {
         let Some(inside) = self.inside.get() else { return Vec::new() };
         inside.statistics().sampled().into_iter().flat_map(of_minute).collect()
     }
 
-    /// The same as texts: minute, weight, and the transaction as JSON.
+    /// Returns the local samples as result rows: minute, weight and the transaction as JSON.
     pub(crate) fn sample_texts(&self) -> Vec<Vec<Option<String>>> {
         let text = |sample: Sample| {
             let transaction = serde_json::to_string(&sample.transaction).ok()?;
@@ -36,10 +36,10 @@ impl Statistics {
         self.samples_here().into_iter().filter_map(text).collect()
     }
 
-    /// Those of all proxies, and what is missing.
+    /// Returns the samples of all proxies, and a note for each proxy that did not respond.
     ///
     /// # Errors
-    /// The metadata service does not answer.
+    /// The metadata service is unreachable.
     pub(crate) async fn samples(&self) -> Result<(Vec<Sample>, Vec<String>), OperationError> {
         let here = self.samples_here();
         let Some(inside) = self.inside.get() else { return Ok((here, Vec::new())) };

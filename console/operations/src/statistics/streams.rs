@@ -1,5 +1,5 @@
-//! Where changes of rows can be read as they happen: each shard's server has a binlog of its own, and programs such as
-//! Debezium read each.
+//! Change data capture endpoints. Each shard's server has its own binlog, and consumers such as
+//! Debezium read each one separately.
 
 use super::Statistics;
 use futures_util::future::join_all;
@@ -9,28 +9,28 @@ use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
 use std::time::Duration;
 
-/// How long a server may take to say where its binlog ends.
+/// Timeout for reading a server's binlog position.
 const ASK_MAX: Duration = Duration::from_secs(4);
 
-/// The binlog of a shard.
+/// The binlog endpoint of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StreamView {
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// Where a program that reads it connects, as a replica does.
+    /// Address to which a consumer connects as a replica, as `host:port`.
     pub address: String,
-    /// Its server's version.
+    /// Server version.
     pub version: Option<String>,
-    /// Where it ends now, as GTIDs: a reader that begins here sees all that comes.
+    /// Current GTID position. A consumer that starts here receives all later changes.
     pub gtid: Option<String>,
-    /// The same as a file and a place in it.
+    /// Current binlog position, as `file:offset`.
     pub place: Option<String>,
-    /// Why the server does not say it.
+    /// Why the position could not be read.
     pub problem: Option<String>,
 }
 
 impl Statistics {
-    /// The binlogs of all shards.
+    /// Lists the binlog endpoints of all shards.
     pub async fn streams(&self) -> Vec<StreamView> {
         let catalog = self.control.catalog();
         let shards = catalog.shards.values();
@@ -47,7 +47,7 @@ impl Statistics {
         view.problem = match asked {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.message),
-            Err(_) => Some(format!("no answer within {} s", ASK_MAX.as_secs())),
+            Err(_) => Some(format!("no response within {} s", ASK_MAX.as_secs())),
         };
         view
     }

@@ -1,4 +1,4 @@
-//! Databases and tables: how they are spread, and how much of them is where.
+//! Lists databases and tables, with their sharding and their size on each shard.
 
 use super::Statistics;
 use futures_util::future::join_all;
@@ -14,75 +14,75 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How long a server may take to say how large its tables are.
+/// Timeout for reading table sizes from a server.
 const ASK_MAX: Duration = Duration::from_secs(10);
 
 /// A database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DatabaseView {
-    /// Its name.
+    /// Database name.
     pub name: String,
-    /// The shard of its single tables.
+    /// Home shard, which stores the database's single tables.
     pub home: String,
-    /// Its collation.
+    /// Default collation.
     pub collation: String,
-    /// Tables and views.
+    /// Number of tables and views.
     pub tables: u64,
-    /// Whether transactions may write on several shards: `raising`, `on`, `lowering`; None when off.
+    /// State of the guard for distributed writes: `raising`, `on` or `lowering`; null if off.
     pub guard: Option<String>,
 }
 
-/// A table on a shard.
+/// The part of a table on one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TableShardView {
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// Rows, by the server's estimate.
+    /// Estimated number of rows.
     pub rows: Option<u64>,
-    /// Bytes of data and indexes, by the server's estimate.
+    /// Estimated size of data and indexes, in bytes.
     pub bytes: Option<u64>,
-    /// What of the table the shard owns: `5461 slots`, `copy` ...
+    /// The part that the shard owns, such as `5461 slots` or `copy`.
     pub share: String,
-    /// Why the server did not say.
+    /// Why the size could not be read.
     pub problem: Option<String>,
 }
 
 /// A table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct TableView {
-    /// Its database.
+    /// Database name.
     pub database: String,
-    /// Its name.
+    /// Table name.
     pub name: String,
     /// `sharded`, `broadcast`, `single` or `view`.
     pub kind: String,
-    /// `hash`, `range` or `list`.
+    /// Sharding method: `hash`, `range` or `list`; null if the table is not sharded.
     pub method: Option<String>,
-    /// Columns of the shard key.
+    /// Shard key columns.
     pub shard_key: Vec<String>,
-    /// How that is written.
+    /// Sharding clause, as SQL.
     pub clause: Option<String>,
-    /// Its colocation group.
+    /// Colocation group id.
     pub group: Option<u64>,
-    /// The other tables of the group.
+    /// Other tables in the colocation group.
     pub colocated_with: Vec<String>,
-    /// Where it is.
+    /// Shards that store the table.
     pub shards: Vec<TableShardView>,
-    /// Rows of all shards; those of one copy.
+    /// Estimated rows over all shards; for a broadcast table, those of one copy.
     pub rows: Option<u64>,
-    /// Bytes of all shards.
+    /// Estimated bytes over all shards; for a broadcast table, those of one copy.
     pub bytes: Option<u64>,
-    /// The rows of the fullest shard over the mean of those that own some.
+    /// Row count of the largest shard divided by the mean over the table's shards.
     pub skew: Option<f64>,
-    /// Whether some of it is on its way.
+    /// Whether any of the table's data is being moved.
     pub moving: bool,
 }
 
-/// What a server says of tables: rows and bytes by name.
+/// A server's row and byte estimates, by database and table name.
 type Sizes = BTreeMap<(String, String), (u64, u64)>;
 
 impl Statistics {
-    /// All databases.
+    /// Lists all databases.
     pub fn databases(&self) -> Vec<DatabaseView> {
         let catalog = self.control.catalog();
         let view = |database: &Arc<shardline_model::catalog::Database>| DatabaseView {
@@ -100,10 +100,10 @@ impl Statistics {
         catalog.databases.values().map(view).collect()
     }
 
-    /// The tables of a database.
+    /// Lists the tables of a database.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// The database does not exist.
     pub async fn tables(&self, database: &str) -> Result<Vec<TableView>, OperationError> {
         let catalog = self.control.catalog();
         let found = catalog.databases.get(database);
@@ -112,10 +112,10 @@ impl Statistics {
         Ok(self.sized(&catalog, &tables, database, None).await)
     }
 
-    /// One table.
+    /// Returns a table.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// The table does not exist.
     pub async fn table(&self, database: &str, name: &str) -> Result<TableView, OperationError> {
         let catalog = self.control.catalog();
         let missing = || OperationError::not_found("table", format!("{database}.{name}"));
@@ -136,7 +136,7 @@ impl Statistics {
             let sizes = match asked {
                 Ok(Ok(sizes)) => Ok(sizes),
                 Ok(Err(error)) => Err(error.message),
-                Err(_) => Err(format!("no answer within {} s", ASK_MAX.as_secs())),
+                Err(_) => Err(format!("no response within {} s", ASK_MAX.as_secs())),
             };
             (shard.id, sizes)
         });
@@ -173,7 +173,7 @@ fn name_of(catalog: &Catalog, shard: ShardId) -> String {
     catalog.shards.get(&shard).map_or_else(|| shard.to_string(), |shard| shard.name.clone())
 }
 
-/// What of a table each shard owns.
+/// Describes the part of a table that each shard owns.
 fn shares(catalog: &Catalog, table: &Table) -> BTreeMap<ShardId, String> {
     let counted =
         |count: usize, one: &str| format!("{count} {one}{}", if count == 1 { "" } else { "s" });

@@ -1,4 +1,5 @@
-//! What all proxies have seen of statements. Each counts for itself; whoever is asked asks the others and adds up.
+//! Cluster-wide statement statistics. Each proxy counts its own statements; the proxy that handles
+//! a request queries the others and aggregates the results.
 
 use super::Statistics;
 use serde::{Serialize, de::DeserializeOwned};
@@ -13,40 +14,39 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long others may take when somebody waits for numbers of a whole proxy.
+/// Timeout for fetching another proxy's full statistics.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The same for what is shown live.
+/// Timeout for fetching another proxy's live statistics.
 const LIVE_PATIENCE: Duration = Duration::from_secs(1);
-/// What is shown live is this old at most.
+/// Maximum age of the cached live statistics.
 const LIVE_PAUSE: Duration = Duration::from_millis(900);
-/// How far what is shown live goes back.
+/// Time span of the live statistics, in seconds.
 const LIVE_S: u64 = 10;
 
-/// Something of all proxies.
+/// A value aggregated over all proxies.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OfAll<T> {
-    /// It.
     pub(crate) value: T,
-    /// Proxies that did not tell theirs.
+    /// A note for each proxy whose data is missing.
     pub(crate) missing: Vec<String>,
 }
 
-/// The last seconds of all proxies.
+/// Statistics of all proxies for the last few seconds.
 #[derive(Debug, Default)]
 pub struct LiveStatements {
-    /// Each second.
+    /// One point per second.
     pub points: Vec<Point>,
-    /// Slow statements, the oldest first.
+    /// Slow statements, oldest first.
     pub slow: Vec<SlowStatement>,
 }
 
-/// The same for everybody who looks.
+/// A cache of the live statistics, shared by all viewers.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     seen: tokio::sync::Mutex<Option<(Instant, Arc<LiveStatements>)>>,
 }
 
-/// Reads what others answer, row by row.
+/// Parses the rows that other proxies returned, and notes the proxies that failed.
 pub(super) fn told<T>(
     answers: Vec<PeerAnswer>,
     read: impl Fn(&[Option<String>]) -> Option<T>,
@@ -55,25 +55,25 @@ pub(super) fn told<T>(
     for answer in answers {
         let rows = answer.rows.and_then(|rows| {
             let values: Option<Vec<T>> = rows.iter().map(|row| read(row)).collect();
-            values.ok_or_else(|| "it answers in another form".to_owned())
+            values.ok_or_else(|| "unrecognized response format".to_owned())
         });
         match rows {
             Ok(values) => all.value.extend(values),
             Err(reason) => {
-                all.missing.push(format!("proxy {} is left out: {reason}", answer.address))
+                all.missing.push(format!("data from proxy {} is missing: {reason}", answer.address))
             }
         }
     }
     all
 }
 
-/// A value as a row of one text.
+/// Serializes a value as a row with one JSON column.
 fn row(value: &impl Serialize) -> Option<Vec<Option<String>>> {
     serde_json::to_string(value).ok().map(|text| vec![Some(text)])
 }
 
 impl Statistics {
-    /// What `CALL shardline.seen(what, since)` tells other proxies: a value in each row.
+    /// Returns the rows of `CALL shardline.seen(what, since)`: one JSON value per row.
     pub(crate) fn seen_texts(&self, what: &str, since: u64) -> Option<Vec<Vec<Option<String>>>> {
         let statistics = self.inside.get()?.statistics();
         Some(match what {
@@ -109,10 +109,10 @@ impl Statistics {
         Ok(told(answers, |row| serde_json::from_str(row.first()?.as_ref()?).ok()))
     }
 
-    /// Digests of all proxies, and since when the first of them counts.
+    /// Aggregates the digests of all proxies, and returns the earliest collection start time.
     ///
     /// # Errors
-    /// This process has no proxy, or the metadata service does not answer.
+    /// This process has no proxy, or the metadata service is unreachable.
     pub(crate) async fn all_digests(&self) -> Result<OfAll<(DigestTotals, u64)>, OperationError> {
         type Row = (Option<u64>, DigestStat);
         let statistics = self.inside()?.statistics();
@@ -128,10 +128,10 @@ impl Statistics {
         Ok(OfAll { value: (totals, since), missing: others.missing })
     }
 
-    /// Slow statements of all proxies that ended at this second or later, the oldest first.
+    /// Returns all proxies' slow statements that ended at or after a time, oldest first.
     ///
     /// # Errors
-    /// As [`Statistics::all_digests`].
+    /// See [`Statistics::all_digests`].
     pub(crate) async fn all_slow(
         &self,
         since_unix_s: u64,
@@ -152,10 +152,10 @@ impl Statistics {
         Ok(all)
     }
 
-    /// Rates of all proxies, second by second: ten minutes at most.
+    /// Aggregates the per-second metrics of all proxies, for at most 10 minutes.
     ///
     /// # Errors
-    /// As [`Statistics::all_digests`].
+    /// See [`Statistics::all_digests`].
     pub(crate) async fn all_points(
         &self,
         span: Duration,
@@ -164,16 +164,16 @@ impl Statistics {
         let (here, now) = (self.inside()?.statistics().series(span).1, unix_s());
         let since = now.saturating_sub(span.as_secs());
         let others = self.of_others::<Point>("points", since, patience).await?;
-        // What ended just now is not counted everywhere yet.
+        // Some proxies may not have counted the current second yet.
         let complete = if others.value.is_empty() { u64::MAX } else { now - 1 };
         let all = here.into_iter().chain(others.value).filter(|one| one.unix_s <= complete);
         Ok(OfAll { value: Point::added(all), missing: others.missing })
     }
 
-    /// The last seconds. However many look, other proxies are asked once a second.
+    /// Returns the live statistics. Caching limits queries to other proxies to one per second.
     ///
     /// # Errors
-    /// As [`Statistics::all_digests`].
+    /// See [`Statistics::all_digests`].
     pub async fn live_statements(&self) -> Result<Arc<LiveStatements>, OperationError> {
         let mut seen = self.live.seen.lock().await;
         if let Some((at, live)) = &*seen

@@ -1,6 +1,6 @@
-//! A new shard: its server gets the definitions of all databases and tables, and the rows of broadcast
-//! tables by copy and change stream; then the catalog has it as joining, so that every change reaches it;
-//! and when nothing older is on its way it serves. It owns nothing yet; a plan gives it data.
+//! Adds a shard. Its server receives the schema, then the broadcast tables by copy and change
+//! stream. The catalog then marks it as joining, so that all new changes reach it, and it serves
+//! once no older write is in flight. It owns no data until a rebalance moves some there.
 
 use super::{Topology, new_server};
 use crate::{ShardView, control::definitions};
@@ -20,49 +20,49 @@ use shardline_rebalancer::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// How long writers of broadcast tables may wait while the change stream ends.
+/// Maximum time that writes to broadcast tables are blocked while the change stream drains.
 const STANDSTILL_MAX: Duration = Duration::from_millis(800);
-/// Attempts at that; between two of them writers go on.
+/// Maximum attempts to drain the change stream; writes resume between attempts.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
-/// How long the copy of broadcast tables may take.
+/// Timeout for copying the broadcast tables.
 const COPY_MAX: Duration = Duration::from_secs(6 * 3_600);
 
-/// A shard that is to be added.
+/// A request to add a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AddRequest {
-    /// Its name.
+    /// Shard name.
     pub name: String,
-    /// Its server is started on this machine, by the process that runs the others.
+    /// Start the shard's server on this host, in a cluster whose servers Shardline runs.
     pub local: bool,
-    /// Its primary, `host:port`, when it runs already.
+    /// Address of an already running primary, as `host:port`.
     pub primary: Option<String>,
-    /// Its replicas.
+    /// Addresses of the replicas, as `host:port`.
     pub replicas: Vec<String>,
-    /// It gets no rows: statements over several shards bring theirs to its server.
+    /// Add it as a compute node, which owns no rows and runs cross-shard statements.
     pub compute: bool,
 }
 
-/// What is to be kept equal on the new server until it serves.
+/// The copy that keeps broadcast tables in sync on the new server until it serves.
 struct Copying {
     mover: Mover,
     tables: Vec<TableSpec>,
 }
 
 impl Topology {
-    /// Adds a shard. What an attempt that was broken off has done is gone on with.
+    /// Adds a shard, resuming any interrupted attempt.
     ///
     /// # Errors
-    /// Why it cannot be added; it may be run again.
+    /// The shard cannot be added. The operation can be retried.
     pub async fn add_shard(&self, request: &AddRequest) -> Result<ShardView, OperationError> {
         let _alone = self.membership.start_alone(()).map_err(|_| {
-            OperationError::precondition("busy", "another shard is being added or removed here")
+            OperationError::precondition("busy", "another shard is being added or removed")
         })?;
         let known = self.control.catalog().shard_named(&request.name).cloned();
         let joining = match &known {
             Some(shard) if !self.control.catalog().is_joining(shard.id) => {
-                let message = format!("there is a shard {} already", shard.name);
+                let message = format!("shard {} already exists", shard.name);
                 return Err(OperationError::precondition("exists", message));
             }
             known => known.is_some(),
@@ -73,7 +73,7 @@ impl Topology {
         target.refuse_unsupported().await?;
         let source = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)).cloned();
         let Some(source) = source else {
-            // The first one has nothing to get.
+            // The first shard has nothing to copy.
             let change = Change::AddShard { name: request.name.clone(), primary, replicas };
             self.control.propose(change).await?;
             return self.shard(&request.name).await;
@@ -104,7 +104,7 @@ impl Topology {
         self.shard(&request.name).await
     }
 
-    /// From joining to serving.
+    /// Takes a shard from joining to serving.
     async fn serve(
         &self,
         request: &AddRequest,
@@ -114,12 +114,12 @@ impl Topology {
         copying: Option<Copying>,
     ) -> Result<(), OperationError> {
         self.control.acknowledged(since).await?;
-        // Every change of definitions reaches it now. What was made in between did not.
+        // All DDL reaches the shard from here on, but DDL since the schema copy did not.
         let now = self.control.catalog();
         if now.databases != before.databases {
-            let again = "definitions have changed while the shard was being added";
+            let again = "the schema changed while the shard was being added";
             let again = OperationError::precondition("changed_meanwhile", again)
-                .hint(format!("run it again: shardline shard add {}", request.name));
+                .hint(format!("retry: shardline shard add {}", request.name));
             if definitions::bring(&now, from, target).await? || broadcast(&now) != broadcast(before)
             {
                 return Err(again);
@@ -132,10 +132,11 @@ impl Topology {
                 return Err(OperationError::failed(
                     "differs",
                     format!(
-                        "the copy of broadcast tables differs from shard to shard: {difference}"
+                        "broadcast tables differ between the source and the new shard: \
+                         {difference}"
                     ),
                 )
-                .hint("see who writes there around the proxies, and run it again"));
+                .hint("check for direct writes to the shards that bypass the proxy, then retry"));
             }
             end_stream(&mut mover, &tables, from).await?;
             done = Some(mover);
@@ -144,16 +145,16 @@ impl Topology {
         let id = id.ok_or_else(|| OperationError::not_found("shard", &request.name))?;
         let apart = request.compute.then_some(Apart::Computing);
         let epoch = self.control.propose(Change::SetApart { id, apart }).await?.epoch;
-        // Not before: an attempt that breaks off in between goes on with the stream.
+        // Only now: an attempt interrupted before this point needs the stream state to resume.
         if let Some(mut mover) = done
             && let Err(error) = mover.forget().await
         {
-            tracing::warn!(%error, "the state of a shard's joining is left on its server");
+            tracing::warn!(%error, "cannot remove the join state from the new shard's server");
         }
         self.control.acknowledged(epoch).await
     }
 
-    /// The server of the new shard: started here, or named.
+    /// Returns the new shard's primary and replicas, starting a local server if requested.
     async fn new_server(
         &self,
         request: &AddRequest,
@@ -166,9 +167,9 @@ impl Topology {
                 Some(local) => Ok((local.add(&request.name).await?, replicas)),
                 None => Err(OperationError::precondition(
                     "not_local",
-                    "the cluster's servers are not run by this process",
+                    "this process does not manage the cluster's servers",
                 )
-                .hint("start the server yourself, and name it with --primary HOST:PORT")),
+                .hint("start the server yourself and pass --primary HOST:PORT")),
             },
             (Some(_), true) | (None, false) => Err(OperationError::usage(
                 "a new shard needs either --local or --primary HOST:PORT",
@@ -187,13 +188,13 @@ impl Topology {
         match catalog.shards.values().find(same) {
             Some(shard) => Err(OperationError::precondition(
                 "exists",
-                format!("that server is shard {}'s already", shard.name),
+                format!("that server already belongs to shard {}", shard.name),
             )),
             None => Ok(()),
         }
     }
 
-    /// What copies the broadcast tables; None without any.
+    /// Prepares the copy of the broadcast tables; `None` if there are none.
     fn copying(
         &self,
         name: &str,
@@ -224,11 +225,11 @@ impl Topology {
     }
 }
 
-/// Copies, and follows from then on.
+/// Copies the tables, and leaves the change stream running.
 async fn copy(mover: &mut Mover, goes_on: bool) -> Result<(), MoveError> {
     let mut prepared = mover.is_prepared().await?;
     if prepared && !goes_on {
-        // Of an attempt that was broken off; its copies are gone.
+        // Left by an interrupted attempt, whose copied rows have been dropped.
         mover.forget().await?;
         prepared = false;
     }
@@ -236,8 +237,8 @@ async fn copy(mover: &mut Mover, goes_on: bool) -> Result<(), MoveError> {
         let findings = mover.preflight().await?;
         let hinders = |severity| severity == Severity::Blocking;
         if let Some(finding) = findings.iter().find(|finding| hinders(finding.severity)) {
-            let (id, reason) = ("the new shard".to_owned(), finding.to_string());
-            return Err(MoveError::Step { id, step: "get the broadcast tables", reason });
+            let (id, reason) = ("to the new shard".to_owned(), finding.to_string());
+            return Err(MoveError::Step { id, step: "copy the broadcast tables", reason });
         }
         mover.prepare().await?;
     }
@@ -249,8 +250,8 @@ async fn copy(mover: &mut Mover, goes_on: bool) -> Result<(), MoveError> {
     tokio::time::timeout(COPY_MAX, mover.copied()).await.map_err(late)?
 }
 
-/// Ends the change stream while nobody writes the tables on the source: whoever has written there has
-/// committed, and all of that is on the new server.
+/// Drains and stops the change stream under a read lock on the source tables, so that every write
+/// to them has committed and reached the new server.
 async fn end_stream(
     mover: &mut Mover,
     tables: &[TableSpec],
@@ -280,12 +281,12 @@ async fn end_stream(
     let why = last.map_or_else(String::new, |error| format!(": {error}"));
     Err(OperationError::timed_out(
         "busy",
-        format!("broadcast tables are written all the time{why}"),
+        format!("cannot pause writes to the broadcast tables{why}"),
     )
-    .hint("look for long transactions with SHOW PROCESSLIST, and run it again"))
+    .hint("check SHOW PROCESSLIST for long transactions, then retry"))
 }
 
-/// All broadcast tables.
+/// Lists all broadcast tables, as database and name.
 fn broadcast(catalog: &Catalog) -> Vec<(String, String)> {
     catalog
         .tables()
@@ -300,5 +301,5 @@ pub(super) fn address(text: &str) -> Result<ServerAddress, OperationError> {
 
 fn copy_failed(error: MoveError) -> OperationError {
     OperationError::failed("copy", shardline_base::chain(&error))
-        .hint("run it again when that is mended; it goes on where it was")
+        .hint("fix the error and retry; the copy resumes where it stopped")
 }

@@ -31,7 +31,7 @@ impl Topology {
                 };
                 if server.texts(&format!("SELECT IS_FREE_LOCK({lock})")).await?.concat() == ["0"] {
                     let (name, host, port) = (&shard.name, &address.host, address.port);
-                    let message = format!("that server is {host}:{port} of shard {name}");
+                    let message = format!("that server is already {host}:{port} in shard {name}");
                     return Err(OperationError::precondition("exists", message));
                 }
             }
@@ -58,7 +58,7 @@ pub(super) async fn prepare(catalog: &Catalog, target: &mut Server) -> Result<()
             let found = if !was_used {
                 format!("the {} {name}, which Shardline did not create", kind.to_lowercase())
             } else if kind == "TABLE" && !is_copy && !target.rows(&first_row).await?.is_empty() {
-                format!("rows in {name} that the cluster does not know")
+                format!("rows in {name} that do not belong to the cluster")
             } else {
                 continue;
             };

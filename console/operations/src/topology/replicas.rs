@@ -1,5 +1,5 @@
-//! Replicas of shards: they come and go, one of them becomes the primary, and what the supervisor has
-//! seen and done.
+//! Replica management: adding and removing replicas, switchover, the failover policy and the
+//! supervisor's journal.
 
 use super::Topology;
 use crate::{ShardView, view::named};
@@ -24,66 +24,66 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a new replica may take to have everything.
+/// Timeout for a new replica to catch up.
 const CATCH_UP_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// How long a new replica may be away.
+/// How long a new replica may be unreachable.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A replica that is to be added.
+/// A request to add a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AddReplicaRequest {
-    /// Its server is started on this machine, beside the primary.
+    /// Start the replica's server on this host, alongside the primary.
     pub local: bool,
-    /// `host:port` of a server that runs already: an empty one, or a copy of the primary.
+    /// `host:port` of a running server, which must be empty or a copy of the primary.
     pub server: Option<String>,
 }
 
-/// A replica that is to be taken away.
+/// A request to remove a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RemoveReplicaRequest {
-    /// `host:port`, its port, or its name on this machine (`s1-r1`).
+    /// The replica's `host:port`, port or local name (such as `s1-r1`).
     pub replica: String,
-    /// Although it or the primary does not answer.
+    /// Remove the replica even if it or the primary is unreachable.
     pub force: bool,
 }
 
-/// Which replica is to be the primary.
+/// A request to promote a replica to primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SwitchoverRequest {
-    /// As for [`RemoveReplicaRequest::replica`]; one that has everything when absent.
+    /// The replica's `host:port`, port or local name. Defaults to an up-to-date replica.
     pub to: Option<String>,
 }
 
-/// What is done by itself when a primary is dead.
+/// The failover policy: what the supervisor does when a primary fails.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct FailoverRequest {
-    /// `auto`, `suggest` or `off`.
+    /// `auto` (fail over), `suggest` (only recommend a failover) or `off`.
     pub policy: String,
 }
 
-/// A line of the supervisor's journal.
+/// An entry in the supervisor's journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NoteView {
-    /// Its number.
+    /// Sequence number.
     pub number: u64,
-    /// When, in seconds since 1970.
+    /// Time of the entry, in Unix seconds.
     pub unix_s: u64,
-    /// The shard.
+    /// Shard name.
     pub shard: String,
-    /// `seen`, `decided`, `done` or `refused`.
+    /// Entry type: `seen` (an observation), `decided`, `done` or `refused`.
     pub kind: String,
-    /// What.
+    /// Description of the event.
     pub text: String,
 }
 
 impl Topology {
-    /// The journal, the oldest first; of one shard when it is named.
+    /// Returns the supervisor's journal, oldest first, optionally for one shard only.
     pub fn supervisor_notes(&self, shard: Option<&str>) -> Vec<NoteView> {
         let catalog = self.control.catalog();
         let name = |id| catalog.shards.get(&id).map_or_else(String::new, |one| one.name.clone());
@@ -97,10 +97,10 @@ impl Topology {
         notes.filter(|note| shard.is_none_or(|shard| note.shard == shard)).collect()
     }
 
-    /// What is done by itself from now on.
+    /// Sets the failover policy.
     ///
     /// # Errors
-    /// There is no such policy.
+    /// The policy name is invalid.
     pub async fn set_failover(
         &self,
         request: &FailoverRequest,
@@ -110,15 +110,15 @@ impl Topology {
         Ok(FailoverRequest { policy: policy.name().to_owned() })
     }
 
-    /// What is done by itself now.
+    /// Returns the failover policy.
     pub fn failover(&self) -> FailoverRequest {
         FailoverRequest { policy: self.control.catalog().supervision.policy.name().to_owned() }
     }
 
-    /// Makes a replica of a shard its primary.
+    /// Promotes a shard's replica to primary.
     ///
     /// # Errors
-    /// None of them can be; the primary is as it was.
+    /// No replica can be promoted; the primary is unchanged.
     pub async fn switch_over(
         &self,
         name: &str,
@@ -129,17 +129,17 @@ impl Topology {
         Ok(supervisor.switchover(id, request.to.as_deref()).await?)
     }
 
-    /// Adds a replica to a shard, which goes on meanwhile.
+    /// Adds a replica to a shard without interrupting the shard.
     ///
     /// # Errors
-    /// It cannot have what the primary has, or is not reached.
+    /// The server is unreachable or cannot be synchronized with the primary.
     pub async fn add_replica(
         &self,
         name: &str,
         request: &AddReplicaRequest,
     ) -> Result<ShardView, OperationError> {
         let _alone = self.membership.start_alone(()).map_err(|_| {
-            OperationError::precondition("busy", "another server is being added or removed here")
+            OperationError::precondition("busy", "another server is being added or removed")
         })?;
         let shard = named(&self.control.catalog(), name)?.clone();
         match (request.local, &request.server) {
@@ -161,14 +161,14 @@ impl Topology {
                 self.join_replica(name, &address).await?;
             }
             (true, Some(_)) | (false, None) => {
-                let message = "either local, or the address of a server that runs";
+                let message = "specify either local or the address of a running server";
                 return Err(OperationError::usage(message));
             }
         }
         self.shard(name).await
     }
 
-    /// A primary that is replaced meanwhile ends all connections: that is told as what it is.
+    /// Joins a replica. A concurrent primary change drops all connections and is reported as such.
     async fn join_replica(
         &self,
         name: &str,
@@ -180,7 +180,7 @@ impl Topology {
         Err(error)
     }
 
-    /// A server gets what the primary has; then the primary waits for it, and the catalog has it.
+    /// Syncs a server with the primary, makes commits wait for it, and adds it to the catalog.
     async fn join_behind(
         &self,
         shard: &Shard,
@@ -192,11 +192,12 @@ impl Topology {
         }
         let (has, all) = (steady(&mut replica).await?.history, primary.status().await?.history);
         if let Some(missing) = has.missing_in(&all) {
-            let message = format!("{} has {missing}, which the primary lacks", place(address));
+            let message =
+                format!("{} has transactions the primary lacks: {missing}", place(address));
             return Err(OperationError::precondition("diverged", message)
-                .hint("empty the server, or make it a copy of the primary"));
+                .hint("use an empty server or a copy of the primary"));
         }
-        // Where others could take over, one that the catalog does not know must not alone have anything.
+        // If other replicas could be promoted, an unregistered one must not acknowledge commits.
         let is_first = shard.replicas.is_empty();
         self.claim(shard, address).await?.follow(&shard.primary, is_first).await?;
         let deadline = Instant::now() + CATCH_UP_MAX;
@@ -213,7 +214,7 @@ impl Topology {
                 break;
             }
             if Instant::now() >= deadline {
-                return Err(OperationError::timed_out("replica", "it does not catch up"));
+                return Err(OperationError::timed_out("replica", "the replica did not catch up"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -226,17 +227,17 @@ impl Topology {
         self.control.propose(Change::SetReplicas { shard: shard.id, from, to }).await.map(|_| ())
     }
 
-    /// Takes a replica away from a shard. The last one takes the waiting of commits with it.
+    /// Removes a replica. Removing the last one disables semi-synchronous replication.
     ///
     /// # Errors
-    /// It is not there, or it may alone have acknowledged something.
+    /// The replica does not exist, or it may hold the only copy of an acknowledged write.
     pub async fn remove_replica(
         &self,
         name: &str,
         request: &RemoveReplicaRequest,
     ) -> Result<ShardView, OperationError> {
         let _alone = self.membership.start_alone(()).map_err(|_| {
-            OperationError::precondition("busy", "another server is being added or removed here")
+            OperationError::precondition("busy", "another server is being added or removed")
         })?;
         let shard = named(&self.control.catalog(), name)?.clone();
         let address = self.replica_to_remove(&shard, &request.replica)?;
@@ -248,8 +249,8 @@ impl Topology {
             };
             known.await.map_err(|error| {
                 OperationError::precondition("unreachable", error.to_string()).hint(
-                    "a replica that does not answer may alone have acknowledged writes, and one is \
-                     not taken away while the primary does not answer; force it when it is lost",
+                    "the replica and the primary must both be reachable, because the replica may \
+                     hold the only copy of acknowledged writes; use --force if it is lost",
                 )
             })?;
         }
@@ -260,7 +261,7 @@ impl Topology {
         if after.replicas.is_empty() {
             self.claim(&after, &shard.primary).await?.stop_waiting().await?;
         }
-        // What does not answer is left as it is.
+        // An unreachable replica is left as it is.
         let stopped = async {
             let mut claim =
                 Claim::new(replica, &Premise::outside(shard.id, &address), &self.control.meta)
@@ -268,7 +269,7 @@ impl Topology {
             Ok::<_, SupervisorError>(claim.stop_replicating().await?)
         };
         if let Err(error) = stopped.await {
-            tracing::warn!(%error, "a replica that was taken away does not obey");
+            tracing::warn!(%error, "cannot stop replication on the removed replica");
         }
         if let Some(local) = self.local.get() {
             local.remove_replica(&address).await?;
@@ -284,13 +285,13 @@ impl Topology {
         let address = shard.replicas.iter().find(|one| is_called(one, wanted)).cloned();
         let address = address.ok_or_else(|| {
             OperationError::not_found("replica", wanted)
-                .hint(format!("shardline shard show {} lists them", shard.name))
+                .hint(format!("run `shardline shard show {}` to list its replicas", shard.name))
         })?;
         let first = self.local.get().is_some_and(|local| local.is_first(&address));
         if first {
-            let message = format!("{wanted} is the server that shard {} was made with", shard.name);
+            let message = format!("{wanted} is the original server of shard {}", shard.name);
             return Err(OperationError::precondition("first_server", message)
-                .hint("make it the primary again, and take another one away"));
+                .hint("switch the primary back to it, then remove a different replica"));
         }
         Ok(address)
     }
@@ -298,7 +299,7 @@ impl Topology {
     fn supervisor(&self) -> Result<&Arc<Supervisor>, OperationError> {
         let supervisor = self.supervisor.get();
         supervisor.ok_or_else(|| {
-            OperationError::precondition("no_supervisor", "this process watches over no servers")
+            OperationError::precondition("no_supervisor", "this process runs no supervisor")
         })
     }
 
@@ -311,13 +312,13 @@ impl Topology {
     }
 }
 
-/// The state of a server that answered before: one that is just started again does soon.
+/// Reads a server's status, retrying briefly in case the server is restarting.
 async fn steady(member: &mut Member) -> Result<Status, MemberError> {
     let deadline = Instant::now() + ANSWER_MAX;
     loop {
         match member.status().await {
             Err(error) if Instant::now() < deadline => {
-                tracing::debug!(%error, "a new replica is asked again");
+                tracing::debug!(%error, "retrying the new replica's status query");
                 tokio::time::sleep(PAUSE).await;
             }
             told => return told,
@@ -325,7 +326,7 @@ async fn steady(member: &mut Member) -> Result<Status, MemberError> {
     }
 }
 
-/// What the catalog says of a shard's replicas: their places.
+/// Returns a shard's replica addresses and a description of any handover in progress.
 pub(super) fn places(catalog: &Catalog, shard: &Shard) -> (Vec<String>, Option<String>) {
     let replicas = shard.replicas.iter().map(place).collect();
     let handover = catalog.handovers.get(&shard.id);

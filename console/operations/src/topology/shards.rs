@@ -1,4 +1,4 @@
-//! Shards: which there are, what they have, and how one goes.
+//! Lists, drains and removes shards.
 
 use super::{Topology, singles};
 use crate::{PlanRequest, ShardView, StartRequest, Started, rebalancing::rebalance, view::named};
@@ -12,27 +12,27 @@ use shardline_model::{
     placement::Placement,
 };
 
-/// Rows and bytes of all that is not a server's own.
+/// Estimates the rows and bytes of all user tables.
 const SIZES: &str = "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) \
      FROM information_schema.tables WHERE table_type = 'BASE TABLE' AND table_schema NOT IN \
      ('information_schema', 'performance_schema', 'mysql', 'sys', '_shardline')";
 
 impl Topology {
-    /// All shards.
+    /// Lists all shards.
     pub async fn shards(&self) -> Vec<ShardView> {
         self.shards_by_catalog(&self.control.catalog()).await
     }
 
-    /// The same by a catalog that was just read.
+    /// Lists the shards of a given catalog snapshot.
     pub(crate) async fn shards_by_catalog(&self, catalog: &Catalog) -> Vec<ShardView> {
         let asked = catalog.shards.values().map(|shard| self.view_of_shard(catalog, shard));
         join_all(asked).await
     }
 
-    /// One shard.
+    /// Returns a shard.
     ///
     /// # Errors
-    /// There is none of that name.
+    /// The shard does not exist.
     pub async fn shard(&self, name: &str) -> Result<ShardView, OperationError> {
         let catalog = self.control.catalog();
         let shard = named(&catalog, name)?.clone();
@@ -58,11 +58,11 @@ impl Topology {
         view
     }
 
-    /// Takes all data away from a shard: no new data goes there any more, a job moves what is there, and one
-    /// more each single table.
+    /// Drains a shard: stops placing new data on it, and starts one job for its sharded data and
+    /// one for each single table.
     ///
     /// # Errors
-    /// A single table cannot leave, no other shard is left, or there is no plan.
+    /// A single table cannot be moved, no other shard can take data, or planning fails.
     pub async fn drain_shard(
         &self,
         name: &str,
@@ -75,9 +75,9 @@ impl Topology {
         let Some(first) = others.first().copied() else {
             return Err(OperationError::precondition(
                 "last_shard",
-                format!("{} is the only shard that can have data", shard.name),
+                format!("cannot drain {}: no other shard can take its data", shard.name),
             )
-            .hint("add another one first: shardline shard add"));
+            .hint("add a shard first: shardline shard add"));
         };
         let throttle = rebalance::throttled(Throttle::default(), &start.throttle)?;
         let tables = singles::living_on(&catalog, shard.id);
@@ -99,10 +99,10 @@ impl Topology {
         Ok(Started { table_jobs, ..self.rebalancing.start(start).await? })
     }
 
-    /// Lets new data go to a shard again.
+    /// Allows new data on a shard again.
     ///
     /// # Errors
-    /// It is not being drained.
+    /// The shard is neither draining nor a compute node.
     pub async fn undrain_shard(&self, name: &str) -> Result<ShardView, OperationError> {
         let catalog = self.control.catalog();
         let id = named(&catalog, name)?.id;
@@ -117,23 +117,23 @@ impl Topology {
         self.shard(name).await
     }
 
-    /// Takes away a shard that has nothing any more, and the server that was started for it here.
+    /// Removes an empty shard, and its server if this process started it.
     ///
     /// # Errors
-    /// It has something, or there is none of that name.
+    /// The shard does not exist or is not empty.
     pub async fn remove_shard(&self, name: &str) -> Result<ShardView, OperationError> {
         let _alone = self.membership.start_alone(()).map_err(|_| {
-            OperationError::precondition("busy", "another shard is being added or removed here")
+            OperationError::precondition("busy", "another shard is being added or removed")
         })?;
         let view = self.shard(name).await?;
         let id = ShardId(view.id);
         let catalog = self.control.catalog();
         if catalog.shards.len() == 1 {
-            let message = format!("{name} is the cluster's only shard");
+            let message = format!("cannot remove {name}: it is the only shard");
             return Err(OperationError::precondition("last_shard", message));
         }
         if let Some(local) = self.local.get() {
-            // So that a start after a crash does not add it again.
+            // Prevents a restart after a crash from adding the shard again.
             local.set_sown(&view.name, false).await?;
         }
         let epoch = match self.control.propose(Change::RemoveShard { id }).await {
@@ -142,7 +142,7 @@ impl Topology {
                 if let Some(local) = self.local.get() {
                     local.set_sown(&view.name, true).await?;
                 }
-                return Err(error.hint(format!("shardline shard drain {name}")));
+                return Err(error.hint(format!("drain it first: shardline shard drain {name}")));
             }
         };
         self.control.acknowledged(epoch).await?;
@@ -153,7 +153,7 @@ impl Topology {
     }
 }
 
-/// What the catalog says.
+/// Builds the part of a shard's view that comes from the catalog.
 fn described(catalog: &Catalog, shard: &Shard) -> ShardView {
     let mut view = ShardView {
         id: shard.id.0,

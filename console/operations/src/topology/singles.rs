@@ -1,5 +1,5 @@
-//! Single tables leave a shard that is being drained, for the new homes of their databases. Each has a job of
-//! its own, which is finished as soon as the table is there.
+//! Moves single tables off a draining shard to their databases' new home shards. Each table gets
+//! its own job, which finishes as soon as the table has moved.
 
 use super::Topology;
 use shardline_admin::error::OperationError;
@@ -12,10 +12,10 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// Tables that leave at a time; whoever drains the shard again takes the next ones.
+/// Maximum number of tables moved per drain; draining again moves the next batch.
 const TABLES_MAX: usize = 100;
 
-/// The single tables that live on a shard and are not leaving it already.
+/// Returns the single tables on a shard that are not already being moved.
 pub(super) fn living_on(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
     let lives = |table: &&Arc<Table>| {
         table.kind == (TableKind::Single { shard })
@@ -25,10 +25,10 @@ pub(super) fn living_on(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
     catalog.tables().filter(lives).cloned().collect()
 }
 
-/// Whether each of them could leave for another shard, by the catalog; its job looks at the servers.
+/// Checks against the catalog that each table can move; its job checks the servers later.
 ///
 /// # Errors
-/// The first that cannot, and why.
+/// Names the first table that cannot move, and why.
 pub(super) fn check(
     catalog: &Catalog,
     tables: &[Arc<Table>],
@@ -46,9 +46,9 @@ pub(super) fn check(
 }
 
 fn stays(table: &Table, error: &str) -> OperationError {
-    let message = format!("{}.{} cannot leave the shard: {error}", table.database, table.name);
+    let message = format!("cannot move {}.{} off the shard: {error}", table.database, table.name);
     OperationError::precondition("single_table", message).hint(
-        "mend that, drop the table, or spread it (ALTER TABLE ... SHARD BY ...), and run it again",
+        "fix the error, drop the table or shard it (ALTER TABLE ... SHARD BY ...), then retry",
     )
 }
 
@@ -65,7 +65,7 @@ fn new_job(table: &Table) -> Change {
 }
 
 impl Topology {
-    /// Begins a job for each table; their numbers.
+    /// Starts one job per table and returns the job ids.
     pub(crate) async fn send_home(
         &self,
         tables: &[Arc<Table>],
@@ -76,7 +76,7 @@ impl Topology {
             let begun =
                 self.statistics.inside()?.spread_anew(&table.database, &table.name, "SINGLE").await;
             let job = begun.map_err(|error| stays(table, &error.message_text()))?;
-            // Nobody is to look after a hundred of them.
+            // Finish automatically: an operator should not have to finish 100 jobs by hand.
             let finish = |job: &Job| JobState { wish: Wish::Finish, throttle, ..job.state.clone() };
             self.rebalancing.change_job(job, |_, job| Ok(finish(job))).await?;
             jobs.push(job.0);

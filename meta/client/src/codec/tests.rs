@@ -1,4 +1,4 @@
-//! Adding a field or a variant: old data loads, and nothing is written that an old build misreads.
+//! Tests that after a field or variant is added, old data loads and old builds misread nothing.
 
 use super::CodecError;
 use crate::codec;

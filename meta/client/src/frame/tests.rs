@@ -1,4 +1,4 @@
-//! Frames: any bytes are harmless, caps hold, splits do not matter.
+//! Framing tests: arbitrary input, size limits, and frames split at any byte.
 
 use super::{FRAME_BYTES_MAX, FrameError, FrameStream};
 use crate::{
@@ -58,7 +58,7 @@ fn requests() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// All bodies that a decoder finds when it is fed in pieces of `piece` bytes.
+/// Decodes all frame bodies from `stream`, fed in chunks of `piece` bytes.
 fn bodies_in_pieces(stream: &[u8], piece: usize) -> Vec<Vec<u8>> {
     let (mut buffer, mut bodies) = (BytesMut::new(), Vec::new());
     for bytes in stream.chunks(piece) {

@@ -1,4 +1,4 @@
-//! The replica follows a stream exactly or says that it has a gap.
+//! Tests that the replica either follows a stream exactly or reports a gap.
 
 use super::{Gap, Replica, Step};
 use crate::{codec::Message, frame::SNAPSHOT_BYTES_MAX, rpc::WatchEvent};

@@ -1,4 +1,4 @@
-//! Changes of who may do what, and notes of what was done.
+//! Catalog changes for console users, API tokens and the audit log.
 
 use super::{check_name, exists, limit, unknown};
 use crate::{
@@ -10,17 +10,17 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// The longest hash of a password, in bytes.
+/// Maximum length of a password hash, in bytes.
 const HASH_BYTES_MAX: usize = 256;
 
 impl Catalog {
     pub(super) fn put_console_user(&mut self, user: &ConsoleUser) -> Result<(), ChangeError> {
         check_name("user", &user.name)?;
-        limit("bytes in the hash of a password", user.password_hash.len(), HASH_BYTES_MAX)?;
+        limit("bytes in a password hash", user.password_hash.len(), HASH_BYTES_MAX)?;
         let since = Epoch(self.epoch.0 + 1);
         let users = &mut self.access_mut().users;
         users.insert(user.name.clone(), Arc::new(ConsoleUser { since, ..user.clone() }));
-        limit("users of the console", users.len(), CONSOLE_USERS_MAX)
+        limit("console users", users.len(), CONSOLE_USERS_MAX)
     }
 
     pub(super) fn drop_console_user(&mut self, name: &str) -> Result<(), ChangeError> {
@@ -52,12 +52,12 @@ impl Catalog {
     pub(super) fn note_audit(&mut self, note: &AuditNote) -> Result<(), ChangeError> {
         let short = [&note.user, &note.via, &note.source, &note.operation, &note.request];
         for text in short {
-            limit("bytes in a text of a note", text.len(), 4 * NAME_CHARS_MAX)?;
+            limit("bytes in an audit log field", text.len(), 4 * NAME_CHARS_MAX)?;
         }
         let long =
             [Some(&note.target), note.before.as_ref(), note.after.as_ref(), Some(&note.detail)];
         for text in long.into_iter().flatten() {
-            limit("bytes in a text of a note", text.len(), AUDIT_TEXT_BYTES_MAX)?;
+            limit("bytes in an audit log field", text.len(), AUDIT_TEXT_BYTES_MAX)?;
         }
         Arc::make_mut(&mut self.access_mut().audit).push(note.clone());
         Ok(())

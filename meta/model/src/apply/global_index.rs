@@ -1,4 +1,4 @@
-//! The steps of global indexes: each stands for a table that is there, and the columns that it holds stay.
+//! Catalog changes for global indexes. The base table must exist; its indexed columns are frozen.
 
 use super::{limit, unknown};
 use crate::{
@@ -24,28 +24,28 @@ impl Catalog {
         let table =
             self.table_by_id(of).cloned().ok_or_else(|| unknown("table", &of.to_string()))?;
         let count = self.global_indexes_of(of).count();
-        limit("global indexes of a table", count + 1, GLOBAL_INDEXES_MAX)?;
+        limit("global indexes on one table", count + 1, GLOBAL_INDEXES_MAX)?;
         let wrong = |reason: &str| Err(index_error(&table, &index.name, reason));
         if self.is_global_index(of) {
-            return wrong("it is one itself");
+            return wrong("the table is itself a global index");
         }
         if table.sharding().is_none() {
-            return wrong("the table is not sharded; a plain index finds its rows");
+            return wrong("the table is not sharded; use an ordinary index");
         }
         if self.global_index(&table, &index.name).is_some() {
-            return wrong("there is one of that name");
+            return wrong("a global index with this name already exists");
         }
         if kept_columns(&table).as_ref() != Some(&index.kept) {
-            return wrong("its primary key or its shard key is another one by now");
+            return wrong("the table's primary key or shard key has changed");
         }
         if !is_new && own.group(self).map(|group| &group.placement) != Some(expected) {
-            return wrong("its place is another one by now; try again");
+            return wrong("the index placement has changed; try again");
         }
         for name in index.columns.iter().chain(&index.kept) {
             let key_type = table.column(name).and_then(|column| KeyType::of_column(column).ok());
             self.check_collations_supported(&table, key_type.as_slice())?;
             if !table.column(name).is_some_and(can_be_indexed) {
-                return wrong(&format!("column '{name}' is not of a type that can be in one"));
+                return wrong(&format!("column '{name}' cannot be in a global index"));
             }
         }
         let made = GlobalIndex { table: own.id, of, ..index.clone() };
@@ -58,12 +58,12 @@ impl Catalog {
         found.map(|_| ()).ok_or_else(|| unknown("global index", &table.to_string()))
     }
 
-    /// A table is gone: so are its indexes, whose own tables are plain ones from now on.
+    /// Unregisters a dropped table's global indexes; their index tables become ordinary tables.
     pub(super) fn forget_global_indexes(&mut self, table: TableId) {
         self.global_indexes.retain(|own, index| *own != table && index.of != table);
     }
 
-    /// Refuses another definition of columns that an index holds.
+    /// Rejects changes to the definition of columns that a global index contains.
     pub(super) fn check_indexed_columns(
         &self,
         old: &Table,
@@ -71,7 +71,7 @@ impl Catalog {
         new: &Table,
     ) -> Result<(), ChangeError> {
         if self.is_global_index(old.id) {
-            return Err(index_error(old, &old.name, "its definition is the cluster's"));
+            return Err(index_error(old, &old.name, "index tables cannot be altered"));
         }
         for index in self.global_indexes_of(old.id) {
             let wrong = |reason: &str| Err(index_error(old, &index.name, reason));
@@ -84,33 +84,32 @@ impl Catalog {
                         && now.generated == before.generated
                 });
                 if !same {
-                    return wrong(&format!("it holds column '{name}'; drop the index first"));
+                    return wrong(&format!("it contains column '{name}'; drop the index first"));
                 }
             }
             if kept_columns(new).as_ref() != Some(&index.kept) {
-                return wrong("it holds the primary key; drop the index first");
+                return wrong("it contains the primary key; drop the index first");
             }
         }
         Ok(())
     }
 
-    /// Refuses to take a table with global indexes to another database.
+    /// Rejects renaming an index table, or moving an indexed table to another database.
     pub(super) fn check_index_stays(&self, table: &Table, to: &str) -> Result<(), ChangeError> {
         let index = self.global_indexes_of(table.id).next();
         match index {
             Some(index) if table.database != to => Err(index_error(
                 table,
                 &index.name,
-                "it stays in its database; drop the index first",
+                "the table cannot move to another database; drop the index first",
             )),
             Some(_) | None if self.is_global_index(table.id) => {
-                Err(index_error(table, &table.name, "its definition is the cluster's"))
+                Err(index_error(table, &table.name, "index tables cannot be renamed"))
             }
             Some(_) | None => Ok(()),
         }
     }
 
-    /// The global indexes of a whole catalog.
     pub(crate) fn validate_global_indexes(&self) -> Result<(), ChangeError> {
         for (id, index) in &self.global_indexes {
             let known = |table| self.table_by_id(table).is_some();

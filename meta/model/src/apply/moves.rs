@@ -1,5 +1,5 @@
-//! The steps of moves and jobs: each is made by whoever saw the last one, and a unit has one
-//! owner and one move at most all the way.
+//! Catalog changes for moves and jobs. Every state transition is a compare-and-set. At all times a
+//! unit has one owner and belongs to at most one move.
 
 use super::{limit, unknown};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Whether a move is still as it was seen, and may be so next.
+/// Checks that the move is still in state `from`, and that `to` is a valid transition.
 pub(super) fn check_step(
     id: MoveId,
     now: (MoveState, Epoch),
@@ -29,7 +29,6 @@ pub(super) fn check_step(
 }
 
 impl Catalog {
-    /// The epoch that the change in hand makes.
     fn next_epoch(&self) -> Epoch {
         Epoch(self.epoch.0 + 1)
     }
@@ -41,10 +40,10 @@ impl Catalog {
         created_unix_s: u64,
         state: &JobState,
     ) -> Result<Applied, ChangeError> {
-        limit("bytes in the summary of a job", summary.len(), JOB_TEXT_BYTES_MAX)?;
+        limit("bytes in a job summary", summary.len(), JOB_TEXT_BYTES_MAX)?;
         check_state(state)?;
         if self.jobs.len() >= JOBS_MAX {
-            // The oldest that is over makes room.
+            // Evict the oldest job that has ended.
             let over = self.jobs.values().find(|job| job.state.phase.is_over());
             let over = over.map(|job| job.id);
             over.and_then(|id| self.jobs.remove(&id));
@@ -162,7 +161,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Gives the units to the owner that the move says.
+    /// Assigns the units to the owner that the move's state implies.
     fn assign(&mut self, next: &UnitMove) -> Result<(), ChangeError> {
         let group = self.moving_group(next.group)?;
         let mut group = ColocationGroup::clone(group);
@@ -170,7 +169,7 @@ impl Catalog {
             .placement
             .assign(&next.units, &group.key_types, next.owner())
             .map_err(|source| ChangeError::BadUnits { id: next.id, source })?;
-        validate::check_placement(self, "of the group", &group.placement, &group.key_types)?;
+        validate::check_placement(self, "(group)", &group.placement, &group.key_types)?;
         self.groups.insert(next.group, Arc::new(group));
         Ok(())
     }
@@ -179,7 +178,7 @@ impl Catalog {
         self.groups.get(&id).ok_or_else(|| unknown("colocation group", &id.to_string()))
     }
 
-    /// Whether a move agrees with the placement and touches no other one.
+    /// Checks that a move agrees with the placement and overlaps no other move.
     pub(crate) fn check_move(&self, this: &UnitMove) -> Result<(), ChangeError> {
         let group = self.moving_group(this.group)?;
         self.known_shard(this.from)?;
@@ -190,7 +189,7 @@ impl Catalog {
         if !self.jobs.contains_key(&this.job) {
             return Err(unknown("job", &this.job.to_string()));
         }
-        limit("parts of the units of a move", parts(&this.units), MOVE_PARTS_MAX)?;
+        limit("slot ranges or list values in one move", parts(&this.units), MOVE_PARTS_MAX)?;
         this.units
             .check(&group.placement, &group.key_types)
             .map_err(|source| ChangeError::BadUnits { id: this.id, source })?;
@@ -214,8 +213,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Whether the placement keeps its limits when all moves of the group are made, so that
-    /// no switch fails by them.
+    /// Checks that the placement stays within its limits once all of the group's moves complete, so
+    /// that no cutover can fail on a limit.
     fn check_outcome(&self, id: GroupId) -> Result<(), ChangeError> {
         let group = self.moving_group(id)?;
         let mut placement = group.placement.clone();
@@ -224,19 +223,19 @@ impl Catalog {
                 .assign(&one.units, &group.key_types, one.to)
                 .map_err(|source| ChangeError::BadUnits { id: one.id, source })?;
         }
-        validate::check_placement(self, "of the group", &placement, &group.key_types)
+        validate::check_placement(self, "(group)", &placement, &group.key_types)
     }
 
-    /// Whether the definition of a table may change: none of its rows is on its way.
+    /// Checks that a table's definition may change: none of its rows are being moved.
     ///
     /// # Errors
-    /// [`ChangeError::TableMoves`], which says what to do.
+    /// [`ChangeError::TableMoves`], which names the job to wait for or cancel.
     pub fn check_table_rests(&self, database: &str, name: &str) -> Result<(), ChangeError> {
         self.table(database, name).map_or(Ok(()), |table| self.check_rests(table))
     }
 
-    /// Refuses a change of a table while units of its group are on their way: the copy and the
-    /// change stream know the definition of their start.
+    /// Rejects changes to a table whose rows are being moved: the copy and the change stream rely
+    /// on the definition that it had when they started.
     pub(super) fn check_rests(&self, table: &Table) -> Result<(), ChangeError> {
         let moves = table.sharding().and_then(|sharding| self.move_of_group(sharding.group));
         let job = moves.map(|one| one.job);
@@ -249,12 +248,12 @@ impl Catalog {
         }
     }
 
-    /// Refuses the removal of a shard that rows come from or go to.
+    /// Rejects removing a shard that is the source or target of a move or reshard.
     pub(super) fn check_shard_rests(&self, shard: ShardId) -> Result<(), ChangeError> {
         match self.moves.values().find(|one| one.from == shard || one.to == shard) {
             Some(one) => Err(ChangeError::ShardInUse {
                 shard,
-                reason: format!("move {} of job {} comes from it or goes to it", one.id, one.job),
+                reason: format!("it is the source or target of move {} of job {}", one.id, one.job),
             }),
             None => match self
                 .reshards
@@ -263,17 +262,13 @@ impl Catalog {
             {
                 Some(one) => Err(ChangeError::ShardInUse {
                     shard,
-                    reason: format!(
-                        "rows of the table of job {} come from it or go to it",
-                        one.job
-                    ),
+                    reason: format!("it is a source or target of resharding job {}", one.job),
                 }),
                 None => Ok(()),
             },
         }
     }
 
-    /// The moves and jobs of a whole catalog.
     pub(crate) fn validate_moves(&self) -> Result<(), ChangeError> {
         limit("moves", self.moves.len(), MOVES_MAX)?;
         limit("jobs", self.jobs.len(), JOBS_MAX)?;
@@ -295,7 +290,7 @@ impl Catalog {
 
 fn check_state(state: &JobState) -> Result<(), ChangeError> {
     let error = state.last_error.as_ref().map_or(0, String::len);
-    limit("bytes in the error of a job", error, JOB_TEXT_BYTES_MAX)?;
+    limit("bytes in a job's error message", error, JOB_TEXT_BYTES_MAX)?;
     match state.throttle.window {
         Some((from, until)) if from.max(until) > MINUTES_OF_A_DAY => {
             Err(ChangeError::TooMany { what: "minutes in a day", limit: MINUTES_OF_A_DAY.into() })
@@ -306,7 +301,7 @@ fn check_state(state: &JobState) -> Result<(), ChangeError> {
 
 const MINUTES_OF_A_DAY: u16 = 24 * 60;
 
-/// How many comparisons the units are in SQL.
+/// Returns the number of comparisons in the units' SQL predicate.
 fn parts(units: &Units) -> usize {
     match units {
         Units::Slots(runs) => runs.len(),

@@ -1,4 +1,4 @@
-//! Changes of records.
+//! Catalog changes that write and drop records.
 
 use super::{check_name, limit};
 use crate::{

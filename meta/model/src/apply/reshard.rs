@@ -1,5 +1,5 @@
-//! The steps of a table that is spread anew: it begins when nothing of it is on its way, and each
-//! change of its owners changes the table's kind in the same epoch.
+//! Catalog changes for resharding. A reshard can start only while none of the table's rows are
+//! being moved. Each cutover changes the table's kind in the same epoch.
 
 use super::{limit, moves::check_step, unknown};
 use crate::{
@@ -36,19 +36,20 @@ impl Catalog {
             return wrong("it is a view");
         }
         if self.is_global_index(table.id) {
-            return wrong("it is a global index, which is spread by what it indexes");
+            return wrong("it is a global index, which is always sharded by its indexed columns");
         }
         if table.unique_keys.first().is_none_or(|key| key.name != "PRIMARY") {
-            return wrong("it has no primary key, so its rows cannot be told apart; give it one");
+            return wrong("it has no primary key to identify its rows; add one");
         }
         let to = self.new_kind(&table, sharding)?;
         if to == table.kind {
-            return wrong("it is spread in this way already");
+            return wrong("it already has the requested distribution");
         }
         let everywhere = [&table.kind, &to].iter().any(|kind| **kind == TableKind::Broadcast);
         if everywhere && self.apart.values().any(|apart| *apart == Apart::Joining) {
             return wrong(
-                "a shard that joins may not have the rows of broadcast tables yet; wait until it has joined",
+                "a joining shard may not have the rows of broadcast tables yet; wait until it \
+                 has joined",
             );
         }
         let (from_shards, to_shards) = (self.shards_of(&table.kind), self.shards_of(&to));
@@ -66,14 +67,14 @@ impl Catalog {
             owned_since: Epoch(0),
             released: 0,
         };
-        limit("pairs of shards that rows go between", reshard.pairs().len(), RESHARD_PAIRS_MAX)?;
+        limit("shard pairs in one reshard", reshard.pairs().len(), RESHARD_PAIRS_MAX)?;
         self.last_ids.unit_move = id.0;
         let group = group_of(&reshard.to);
         self.reshards.insert(id, Arc::new(reshard));
         Ok(Applied { first_move: Some(id), group, ..Applied::default() })
     }
 
-    /// The kind that a declaration makes of a table that is there, with its new group.
+    /// Returns the kind that `sharding` gives an existing table, creating its group if needed.
     fn new_kind(
         &mut self,
         table: &Table,
@@ -104,8 +105,7 @@ impl Catalog {
             Placement::List(map) => map.default.is_some(),
         });
         if !total {
-            let reason = "some keys would have no owner, and rows may have them; \
-                          add a unit for MAXVALUE, or DEFAULT";
+            let reason = "rows may have keys that no shard would own; add MAXVALUE or DEFAULT";
             return Err(reshard_error(table, reason));
         }
         let kind = TableKind::Sharded(sharding);
@@ -114,7 +114,7 @@ impl Catalog {
         Ok(kind)
     }
 
-    /// The shards that have rows of a table of this kind.
+    /// Returns the shards that own rows of a table of this kind.
     fn shards_of(&self, kind: &TableKind) -> BTreeSet<ShardId> {
         match kind {
             TableKind::Broadcast => self.shards.keys().copied().collect(),
@@ -127,7 +127,7 @@ impl Catalog {
         }
     }
 
-    /// As for a move of units; the caller knows that there is no such one.
+    /// Changes a reshard's state. The caller has checked that `id` is not a unit move.
     pub(super) fn set_reshard(
         &mut self,
         id: MoveId,
@@ -157,18 +157,18 @@ impl Catalog {
         Ok(())
     }
 
-    /// The groups that tables are on their way from or to.
+    /// Returns the source and target groups of all active reshards.
     pub(crate) fn groups_of_reshards(&self) -> impl Iterator<Item = GroupId> {
         let kinds = self.reshards.values().flat_map(|one| [&one.from, &one.to]);
         kinds.filter_map(group_of)
     }
 
-    /// The table that is on its way, if it is.
+    /// Returns the table's active reshard, if any.
     pub fn reshard_of(&self, table: TableId) -> Option<&Arc<Reshard>> {
         self.reshards.values().find(|one| one.table == table)
     }
 
-    /// Refuses moves of a group that a table comes from or goes to.
+    /// Rejects moves in a group that is the source or target of a reshard.
     pub(super) fn check_group_rests(&self, group: GroupId) -> Result<(), ChangeError> {
         let of_group = |kind: &TableKind| group_of(kind) == Some(group);
         match self.reshards.values().find(|one| of_group(&one.from) || of_group(&one.to)) {
@@ -183,7 +183,6 @@ impl Catalog {
         }
     }
 
-    /// The tables on their way of a whole catalog.
     pub(crate) fn validate_reshards(&self) -> Result<(), ChangeError> {
         for (id, one) in &self.reshards {
             let table = self.table_by_id(one.table);

@@ -1,5 +1,5 @@
-//! The steps of schema changes: each is made by whoever saw the last one, and what the catalog becomes is
-//! checked before the first shard is touched.
+//! Catalog changes for DDL. Every stage transition is a compare-and-set, and the resulting catalog
+//! is validated before any shard is modified.
 
 use super::{limit, unknown};
 use crate::{
@@ -19,7 +19,7 @@ impl Catalog {
         &mut self,
         new: &NewSchemaChange,
     ) -> Result<Applied, ChangeError> {
-        limit("schema changes at once", self.schema_changes.len() + 1, SCHEMA_CHANGES_MAX)?;
+        limit("concurrent schema changes", self.schema_changes.len() + 1, SCHEMA_CHANGES_MAX)?;
         let bytes = new.work.forward.len() + new.work.back.as_ref().map_or(0, String::len);
         limit("bytes in a schema change", bytes, SCHEMA_SQL_BYTES_MAX)?;
         if let Some(other) = new.objects.iter().find_map(|object| self.schema_change_of(object)) {
@@ -27,7 +27,7 @@ impl Catalog {
         }
         for table in &new.tables {
             let table = self.table_by_id(*table).cloned();
-            let table = table.ok_or_else(|| unknown("table", "of the schema change"))?;
+            let table = table.ok_or_else(|| unknown("table", "(target of the schema change)"))?;
             self.check_rests(&table)?;
         }
         let mut trial = self.clone();
@@ -55,7 +55,7 @@ impl Catalog {
             last_error: None,
         };
         let made = self.create_job(JobKind::Schema, &new.summary, new.created_unix_s, &state)?;
-        let job = made.job.ok_or_else(|| unknown("job", "of the schema change"))?;
+        let job = made.job.ok_or_else(|| unknown("job", "(new schema change)"))?;
         self.last_ids.unit_move += 1;
         let id = MoveId(self.last_ids.unit_move);
         let begun = SchemaChange {
@@ -93,7 +93,7 @@ impl Catalog {
         self.tell_schema_job(found.job, owner, phase, error)
     }
 
-    /// What is taken back by whoever has waited for too long.
+    /// Releases the hold of a schema change on behalf of a waiter that timed out.
     pub(super) fn release_schema_change(
         &mut self,
         id: MoveId,
@@ -156,7 +156,7 @@ impl Catalog {
         }
     }
 
-    /// Refuses to move rows of a table whose definition changes.
+    /// Rejects moving rows of a table that has a schema change in progress.
     pub(super) fn check_schema_rests<'a>(
         &self,
         mut tables: impl Iterator<Item = &'a Arc<Table>>,
@@ -170,7 +170,7 @@ impl Catalog {
         }
     }
 
-    /// Refuses to change the shards while some of them may have another schema than others.
+    /// Rejects adding or removing shards while their schemas may differ.
     pub(super) fn check_schema_at_rest(&self) -> Result<(), ChangeError> {
         match self.schema_changes.values().next() {
             Some(one) => Err(ChangeError::SchemaChanges { job: one.job }),
@@ -178,9 +178,8 @@ impl Catalog {
         }
     }
 
-    /// The schema changes of a whole catalog.
     pub(crate) fn validate_schema_changes(&self) -> Result<(), ChangeError> {
-        limit("schema changes at once", self.schema_changes.len(), SCHEMA_CHANGES_MAX)?;
+        limit("concurrent schema changes", self.schema_changes.len(), SCHEMA_CHANGES_MAX)?;
         for (id, one) in &self.schema_changes {
             let numbered = one.id == *id && self.last_ids.unit_move >= id.0;
             if !numbered || one.since > self.epoch || !self.jobs.contains_key(&one.job) {

@@ -1,4 +1,4 @@
-//! Changes of who is a shard's primary, of its replicas, and of what the supervisor may do.
+//! Catalog changes for handovers, replica lists and the supervisor's journal.
 
 use super::limit;
 use crate::{
@@ -86,7 +86,7 @@ impl Catalog {
         text: &str,
     ) -> Result<(), ChangeError> {
         self.shard_of(id)?;
-        limit("bytes in the text of a note", text.len(), NOTE_BYTES_MAX)?;
+        limit("bytes in a supervisor journal entry", text.len(), NOTE_BYTES_MAX)?;
         let supervision: &mut Supervision = Arc::make_mut(&mut self.supervision);
         supervision.last_note += 1;
         let (number, text) = (supervision.last_note, text.to_owned());

@@ -1,4 +1,4 @@
-//! Why a change of the catalog cannot be made.
+//! Errors for rejected catalog changes.
 
 use super::NAME_CHARS_MAX;
 use crate::{
@@ -13,322 +13,325 @@ use crate::{
     table_lock::LockHolder,
 };
 
-/// Why a change cannot be made; the catalog is as it was.
+/// Why a change was rejected. The catalog is left unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// A name is empty, too long, or has a character that no server takes.
+    /// A name is empty, too long, or contains a character that the servers reject.
     #[error(
-        "the {what} name '{name}' is empty, longer than {NAME_CHARS_MAX} characters, or has a NUL or a trailing space"
+        "invalid {what} name '{name}': names must have 1 to {NAME_CHARS_MAX} characters, with no \
+         NUL and no trailing space"
     )]
     BadName {
-        /// What is named.
+        /// The kind of object.
         what: &'static str,
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// Something of that name exists.
+    /// An object with that name already exists.
     #[error("{what} '{name}' already exists")]
     Exists {
-        /// What.
+        /// The kind of object.
         what: &'static str,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
-    /// Nothing of that name exists.
+    /// No object with that name exists.
     #[error("{what} '{name}' does not exist")]
     Unknown {
-        /// What.
+        /// The kind of object.
         what: &'static str,
-        /// Its name.
+        /// The object's name.
         name: String,
     },
     /// There is no shard yet.
     #[error("the cluster has no shards; add one first")]
     NoShards,
-    /// The shard still has something.
-    #[error("shard {shard} cannot be removed: {reason}; move it elsewhere first")]
+    /// The shard is still in use.
+    #[error("shard {shard} cannot be removed: {reason}; move its data elsewhere first")]
     ShardInUse {
-        /// The shard.
+        /// The shard that was to be removed.
         shard: ShardId,
-        /// What it has.
+        /// What still uses the shard.
         reason: String,
     },
-    /// The shard takes no new data.
-    #[error("shard '{shard}' takes no data: {}", apart_text(*.apart))]
+    /// The shard accepts no new data.
+    #[error("shard '{shard}' does not accept new data: {}", apart_text(*.apart))]
     ShardApart {
         /// The shard's name.
         shard: String,
-        /// Why.
+        /// The shard's status.
         apart: Apart,
     },
-    /// More than a limit allows.
-    #[error("more than {limit} {what}")]
+    /// A limit would be exceeded.
+    #[error("limit exceeded: more than {limit} {what}")]
     TooMany {
-        /// Of what.
+        /// What is being counted.
         what: &'static str,
-        /// The limit.
+        /// The maximum allowed.
         limit: usize,
     },
-    /// Somebody else has moved the guard meanwhile.
-    #[error("the guard of database '{database}' is {} by now", shown(*.now))]
+    /// The guard was changed concurrently.
+    #[error("the guard of database '{database}' changed concurrently and is now {}", shown(*.now))]
     GuardMoved {
-        /// The database.
+        /// The database name.
         database: String,
-        /// What it is; None when it is off.
+        /// The current guard; `None` if it is off.
         now: Option<Guard>,
     },
-    /// A guard goes through its states in order.
-    #[error("the guard of database '{database}' cannot go from {from} to {to}")]
+    /// The guard state transition is invalid.
+    #[error("the guard of database '{database}' cannot change from {from} to {to}")]
     GuardOrder {
-        /// The database.
+        /// The database name.
         database: String,
-        /// The state it is in.
+        /// The current state.
         from: GuardState,
-        /// The state that was asked for.
+        /// The requested state.
         to: GuardState,
     },
-    /// Somebody else has moved the job on meanwhile.
-    #[error("job {job} is {phase} since {since} by now")]
+    /// The job was changed concurrently.
+    #[error("job {job} was changed concurrently (phase: {phase}, epoch {since})")]
     JobMoved {
-        /// The job.
+        /// The job id.
         job: JobId,
-        /// What it is.
+        /// The current phase.
         phase: JobPhase,
-        /// Since when.
+        /// The epoch of the job's last change.
         since: Epoch,
     },
-    /// Nothing follows the end of a job.
-    #[error("job {job} is {phase}; start another one")]
+    /// The job has already ended.
+    #[error("job {job} has already ended ({phase}); start a new job")]
     JobOver {
-        /// The job.
+        /// The job id.
         job: JobId,
-        /// How it ended.
+        /// The final phase.
         phase: JobPhase,
     },
-    /// A job ends without moves.
-    #[error("job {job} cannot end: move {open} is {state}")]
+    /// A job cannot end while it has active moves.
+    #[error("job {job} cannot end: move {open} is still {state}")]
     JobHasMoves {
-        /// The job.
+        /// The job id.
         job: JobId,
-        /// A move of it.
+        /// One of the job's active moves.
         open: MoveId,
-        /// How far that one is.
+        /// The state of that move.
         state: MoveState,
     },
-    /// Somebody else has moved the move on meanwhile.
-    #[error("move {id} is {} by now", shown_move(*.now))]
+    /// The move was changed concurrently.
+    #[error("move {id} changed concurrently and is now {}", shown_move(*.now))]
     MoveMoved {
-        /// The move.
+        /// The move id.
         id: MoveId,
-        /// What it is; None when it is not there.
+        /// The current state and its epoch; `None` if the move does not exist.
         now: Option<(MoveState, Epoch)>,
     },
-    /// A move goes through its states in order.
-    #[error("move {id} cannot go from {from} to {}", .to.map_or_else(|| "its end".to_owned(), |to| to.to_string()))]
+    /// The move state transition is invalid.
+    #[error("move {id} cannot change from {from} to {}", .to.map_or_else(|| "ended".to_owned(), |to| to.to_string()))]
     MoveOrder {
-        /// The move.
+        /// The move id.
         id: MoveId,
-        /// The state it is in.
+        /// The current state.
         from: MoveState,
-        /// The state that was asked for.
+        /// The requested state; `None` to end the move.
         to: Option<MoveState>,
     },
-    /// A move has two shards.
+    /// The source and target of a move are the same shard.
     #[error("units cannot be moved from shard {shard} to itself")]
     MoveToItself {
-        /// The shard.
+        /// The source and target shard.
         shard: ShardId,
     },
-    /// Units that are none.
-    #[error("the units of move {id} are wrong: {source}")]
+    /// The units are invalid for the placement.
+    #[error("the units of move {id} are invalid: {source}")]
     BadUnits {
-        /// The move.
+        /// The move id.
         id: MoveId,
-        /// How.
+        /// Why the units are invalid.
         source: UnitsError,
     },
-    /// Units that are on their way already.
+    /// The units overlap those of an active move.
     #[error(
-        "{units} cannot be moved: move {other} of job {job} has some of them; wait for that job, or cancel it"
-    )]
-    MovesOverlap {
-        /// What was to be moved.
-        units: String,
-        /// Who has it.
-        other: MoveId,
-        /// The other's job.
-        job: JobId,
-    },
-    /// Units that somebody else owns, or nobody.
-    #[error("{units} cannot be moved: shard {shard} does not own all of it; make a new plan")]
-    NotOwned {
-        /// What was to be moved.
-        units: String,
-        /// From where.
-        shard: ShardId,
-    },
-    /// A table that is being moved keeps its definition.
-    #[error(
-        "table '{table}' cannot be changed: job {job} moves rows of its colocation group; wait for that job to \
+        "cannot move {units}: the keys overlap move {other} of job {job}; wait for that job to \
          finish, or cancel it"
     )]
-    TableMoves {
-        /// The table.
-        table: String,
-        /// Who moves it.
+    MovesOverlap {
+        /// A description of the requested units.
+        units: String,
+        /// The overlapping move.
+        other: MoveId,
+        /// The job of the overlapping move.
         job: JobId,
     },
-    /// A table that cannot be spread anew.
-    #[error("table '{table}' cannot be spread anew: {reason}")]
-    Reshard {
-        /// The table.
+    /// The source shard does not own all of the units.
+    #[error("cannot move {units}: shard {shard} does not own all of these keys; create a new plan")]
+    NotOwned {
+        /// A description of the requested units.
+        units: String,
+        /// The expected owner.
+        shard: ShardId,
+    },
+    /// A table cannot be altered while its rows are being moved.
+    #[error(
+        "table '{table}' cannot be changed: job {job} is moving rows of the table or its \
+         colocation group; wait for that job to finish, or cancel it"
+    )]
+    TableMoves {
+        /// The qualified table name.
         table: String,
-        /// Why, and what to do.
+        /// The job that is moving the rows.
+        job: JobId,
+    },
+    /// The table cannot be resharded.
+    #[error("table '{table}' cannot be resharded: {reason}")]
+    Reshard {
+        /// The qualified table name.
+        table: String,
+        /// The cause and the remedy.
         reason: String,
     },
     /// A new shard would have no copy of a broadcast table.
     #[error(
-        "no shard can be added while job {job} makes a broadcast table, or makes another kind of one; \
-         wait for it to finish, or cancel it"
+        "cannot add a shard while job {job} is converting a table to or from a broadcast table; \
+         wait for that job to finish, or cancel it"
     )]
     ShardsStay {
-        /// The job.
+        /// The resharding job.
         job: JobId,
     },
-    /// A global index cannot be made, or is in the way.
-    #[error("the global index '{index}' of {table}: {reason}")]
+    /// A global index cannot be created, or prevents the change.
+    #[error("global index '{index}' on {table}: {reason}")]
     GlobalIndex {
-        /// The table.
+        /// The qualified table name.
         table: String,
-        /// The index.
+        /// The index name.
         index: String,
-        /// Why.
+        /// The cause and, where there is one, the remedy.
         reason: String,
     },
-    /// A schema change is under way.
-    #[error("schema change {job} is under way; try again when it is over (SHOW JOBS)")]
+    /// A conflicting schema change is in progress.
+    #[error("schema change {job} is in progress; try again when it has finished (see SHOW JOBS)")]
     SchemaChanges {
-        /// Its job.
+        /// The job of the schema change.
         job: JobId,
     },
-    /// A barrier stands already, or the one that was to be ended does not any more.
-    #[error("the commit barrier is {} by now", shown_barrier(*.now))]
+    /// A barrier is already raised, or the one to be ended does not exist.
+    #[error("commit barrier conflict: the barrier is {}", shown_barrier(*.now))]
     BarrierMoved {
-        /// The one that stands.
+        /// The current barrier, if any.
         now: Option<Barrier>,
     },
-    /// Somebody else replaces the primary, or has ended that.
-    #[error("shard '{shard}' is {} by now", shown_handover(*.now))]
+    /// Another handover is active, or the expected one has ended.
+    #[error("the handover state of shard '{shard}' has changed: {}", shown_handover(*.now))]
     HandoverMoved {
-        /// The shard.
+        /// The shard name.
         shard: String,
-        /// The handover that stands.
+        /// The current handover, if any.
         now: Option<Handover>,
     },
-    /// The primary is another one by now.
-    #[error("the primary of shard '{shard}' is {now} by now")]
+    /// The primary was changed concurrently.
+    #[error("the primary of shard '{shard}' has changed to {now}")]
     PrimaryMoved {
-        /// The shard.
+        /// The shard name.
         shard: String,
-        /// Where the primary is.
+        /// The current primary, as `HOST:PORT`.
         now: String,
     },
-    /// The replicas are others by now, or one of them is the primary.
-    #[error("the replicas of shard '{shard}' are others by now")]
+    /// The replicas were changed concurrently, or the new list includes the primary.
+    #[error("the replicas of shard '{shard}' changed concurrently or include the primary")]
     ReplicasMoved {
-        /// The shard.
+        /// The shard name.
         shard: String,
     },
-    /// Only a replica can take over.
-    #[error("shard '{shard}' has no such replica")]
+    /// The shard has no replicas, or the server to promote is not one of them.
+    #[error("shard '{shard}' has no matching replica to promote")]
     NoReplica {
-        /// The shard.
+        /// The shard name.
         shard: String,
     },
-    /// A record is not as it was seen.
-    #[error("the {kind} '{name}' was changed by somebody else meanwhile, or is gone")]
+    /// The record does not have the expected version.
+    #[error("{kind} '{name}' was changed or deleted concurrently")]
     RecordMoved {
-        /// Its kind.
+        /// The record kind.
         kind: String,
-        /// Its name.
+        /// The record name.
         name: String,
-        /// Its version by now.
+        /// The current version; `None` if the record does not exist.
         now: Option<Epoch>,
     },
-    /// A user is not as it was seen.
-    #[error("the user '{name}' was changed by somebody else meanwhile")]
+    /// The account was changed concurrently.
+    #[error("user '{name}' was changed concurrently")]
     UserMoved {
-        /// The user.
+        /// The account name.
         name: String,
     },
-    /// Another session's locks exclude those that were asked for.
+    /// Another session holds conflicting table locks.
     #[error("tables are locked by {by}")]
     TablesLocked {
-        /// Whose they are.
+        /// The session that holds the locks.
         by: LockHolder,
     },
-    /// The locks that were to be given up are not those that were seen.
-    #[error("the locks of {holder} are others by now")]
+    /// The locks to be released are not the expected ones.
+    #[error("the table locks of {holder} were changed or released concurrently")]
     LockMoved {
-        /// Whose they were.
+        /// The session that held the locks.
         holder: LockHolder,
     },
-    /// A table's definition contradicts itself.
-    #[error("the definition of table '{table}' is wrong: {reason}")]
+    /// A table definition is inconsistent.
+    #[error("invalid definition of table '{table}': {reason}")]
     BadDefinition {
-        /// The table.
+        /// The table name.
         table: String,
-        /// How.
+        /// The inconsistency.
         reason: String,
     },
     /// A column cannot be in the shard key.
     #[error("table '{table}': {source}")]
     KeyType {
-        /// The table.
+        /// The table name.
         table: String,
-        /// Why, and what to do.
+        /// The cause and the remedy.
         source: KeyTypeError,
     },
-    /// The shard key itself is wrong.
+    /// The shard key is invalid.
     #[error("table '{table}' cannot be sharded: {reason}")]
     BadKey {
-        /// The table.
+        /// The table name.
         table: String,
-        /// Why, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
     /// A unique key cannot be enforced across shards.
     #[error(
-        "table '{table}' cannot be sharded by ({shard_key}): its unique key '{unique_key}' ({columns}) does not \
-         contain every shard-key column; add them to the key{}, or shard by a column that is in it",
-        if unique_key == "PRIMARY" { format!(" and declare UNIQUE ({columns}) beside it") } else { String::new() }
+        "table '{table}' cannot be sharded by ({shard_key}): its unique key '{unique_key}' \
+         ({columns}) does not contain every shard-key column; add them to the key{}, or shard by \
+         a column of that key",
+        if unique_key == "PRIMARY" { format!(" and declare a separate UNIQUE ({columns})") } else { String::new() }
     )]
     UniqueKey {
-        /// The table.
+        /// The table name.
         table: String,
         /// The shard key's columns.
         shard_key: String,
         /// The unique key's name.
         unique_key: String,
-        /// Its columns.
+        /// The unique key's columns.
         columns: String,
     },
-    /// The table cannot share the other's placement.
+    /// The table cannot share the other table's placement.
     #[error("table '{table}' cannot be colocated with '{other}': {reason}")]
     Colocation {
-        /// The table.
+        /// The table name.
         table: String,
-        /// The other.
+        /// The qualified name of the COLOCATE table.
         other: String,
-        /// Why, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
-    /// The list of intervals or values is wrong.
-    #[error("the placement of table '{table}' is wrong: {reason}")]
+    /// The range intervals or list values are invalid.
+    #[error("invalid placement for table '{table}': {reason}")]
     BadPlacement {
-        /// The table.
+        /// The table name.
         table: String,
-        /// Why.
+        /// Why the placement is invalid.
         reason: String,
     },
 }
@@ -336,10 +339,10 @@ pub enum ChangeError {
 fn apart_text(apart: Apart) -> &'static str {
     match apart {
         Apart::Joining => {
-            "it is being added; wait for `shardline shard add` to end, or run it again"
+            "it is being added; wait for `shardline shard add` to finish, or run it again"
         }
-        Apart::Draining => "it is being drained; choose another one",
-        Apart::Computing => "it is there to compute for the others; choose another one",
+        Apart::Draining => "it is being drained; choose another shard",
+        Apart::Computing => "it is a compute node; choose another shard",
     }
 }
 
@@ -348,13 +351,13 @@ fn shown(guard: Option<Guard>) -> String {
 }
 
 fn shown_move(now: Option<(MoveState, Epoch)>) -> String {
-    now.map_or_else(|| "gone".to_owned(), |(state, since)| format!("{state} since {since}"))
+    now.map_or_else(|| "gone".to_owned(), |(state, since)| format!("{state} (since epoch {since})"))
 }
 
 fn shown_handover(now: Option<Handover>) -> String {
     now.map_or_else(
-        || "not being handed over".to_owned(),
-        |handover| format!("in a {} since {}", handover.kind, handover.since),
+        || "no handover is in progress".to_owned(),
+        |handover| format!("a {} began at epoch {}", handover.kind, handover.since),
     )
 }
 

@@ -1,5 +1,5 @@
-//! Properties of changes: random ones keep the catalog valid, failed ones leave it alone;
-//! and the refusals that users meet.
+//! Tests that random changes keep the catalog valid and rejected ones leave it unchanged, and the
+//! rejection messages that users see.
 
 use super::*;
 use crate::{
@@ -61,7 +61,7 @@ fn create_database(name: &str) -> Change {
     Change::CreateDatabase { name: name.to_owned(), home: None, collation }
 }
 
-/// Two shards and database `d`.
+/// Returns a catalog with two shards and database `d`.
 fn catalog() -> Catalog {
     let mut catalog = Catalog::default();
     for change in [add_shard("s1"), add_shard("s2"), create_database("d")] {
@@ -82,7 +82,7 @@ fn int_key(value: i128) -> Key {
     std::iter::once(KeyPart::Integer(value)).collect()
 }
 
-/// Small names, so that changes meet each other.
+/// Generates changes from few names, so that they often affect the same objects.
 fn change() -> impl Strategy<Value = Change> {
     let name = || prop_oneof!["[abc]", Just("d".to_owned())];
     let function = prop_oneof![
@@ -218,7 +218,7 @@ fn tables_are_spread_as_declared() {
     assert!(catalog.groups.is_empty());
 }
 
-/// Moves the guard of a database from where it is.
+/// Changes a database's guard from its current state to `to`.
 fn set_guard(
     catalog: &mut Catalog,
     database: &str,
@@ -290,8 +290,9 @@ fn unique_keys_contain_the_shard_key() {
     let error = create(&mut catalog, table.clone(), by_k()).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "table 'a' cannot be sharded by (k): its unique key 'PRIMARY' (id) does not contain every \
-         shard-key column; add them to the key and declare UNIQUE (id) beside it, or shard by a column that is in it"
+        "table 'a' cannot be sharded by (k): its unique key 'PRIMARY' (id) does not contain \
+         every shard-key column; add them to the key and declare a separate UNIQUE (id), or \
+         shard by a column of that key"
     );
     table.auto_increment = Some(0);
     create(&mut catalog, table.clone(), by_k()).unwrap();
@@ -309,9 +310,9 @@ fn refusals_say_what_to_do() {
     let range = |units: Vec<RangeUnit>| by_k(ShardingFunction::Range { units });
     let table = || definition("a", &[("k", "tinyint")]);
     let descending = range(vec![unit(Some(5)), unit(Some(5))]);
-    assert!(text(create(&mut catalog, table(), descending)).contains("do not ascend"));
+    assert!(text(create(&mut catalog, table(), descending)).contains("strictly increasing"));
     let open = range(vec![unit(None), unit(Some(5))]);
-    assert!(text(create(&mut catalog, table(), open)).contains("MAXVALUE is not the last"));
+    assert!(text(create(&mut catalog, table(), open)).contains("MAXVALUE can only be the last"));
     let too_big = range(vec![unit(Some(500))]);
     assert!(text(create(&mut catalog, table(), too_big)).contains("does not fit"));
     let twice = ListUnit { keys: vec![int_key(1), int_key(1)], shard: ShardId(1) };
@@ -330,7 +331,7 @@ fn refusals_say_what_to_do() {
         unique_keys: Vec::new(),
         auto_increment: None,
     });
-    assert!(text(retype).contains("keep its type"));
+    assert!(text(retype).contains("keep the current type"));
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The frozen vectors of the placement hash. They must never change: data lies where
-//! they say. The slots were computed by `CRC32() MOD 16384` on a server.
+//! Frozen test vectors of the placement hash. They must never change, because they determine where
+//! data is stored. The slots were computed with `CRC32() MOD 16384` on a server.
 
 use super::{canonical_text, slot_of};
 use crate::key::{KeyCharset, KeyCollation, KeyPart, KeyType, KeyUse, Literal};

@@ -1,5 +1,5 @@
-//! Properties of placements: one owner for each key, ranges of owners complete, even
-//! spread, serialisation.
+//! Property tests of placements: one owner per key, complete owner sets for ranges, even
+//! distribution, and serialization.
 
 use super::*;
 use proptest::{collection::vec, prelude::*};
@@ -47,7 +47,7 @@ fn placement(columns: usize) -> impl Strategy<Value = Placement> {
     prop_oneof![range_placement(columns), list_placement(columns), hash_placement()]
 }
 
-/// The units that contain a key, counted one by one, without search.
+/// Reference implementation: finds the owners of a key by scanning every unit.
 fn owners_one_by_one(placement: &Placement, values: &[i128]) -> Vec<ShardId> {
     match placement {
         Placement::Hash(map) => {

@@ -1,7 +1,6 @@
-//! Units: a part of the key space of one placement, which is what moves from shard to
-//! shard. What units say of a key does not depend on the placement of the day, so that it stays
-//! the same while others of the same group change owners; the same in SQL is
-//! [`crate::predicate::units_sql`].
+//! Units: the subset of a placement's key space that moves between shards. Whether units contain a
+//! key does not depend on the current placement, so it is stable while other units of the group are
+//! cut over. [`crate::predicate::units_sql`] is the SQL equivalent.
 
 use super::{ListMap, Placement, RangeUnit, SLOTS, SlotMap, compare_keys};
 use crate::{
@@ -12,46 +11,46 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, collections::BTreeSet, fmt, ops::Range};
 
-/// A part of the key space.
+/// A subset of the key space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Units {
-    /// Runs of slots, ascending, not touching.
+    /// Slot ranges in ascending order, neither overlapping nor adjacent.
     Slots(Vec<Range<u16>>),
     /// An interval of a range placement.
     Interval {
-        /// First key; None for the smallest.
+        /// Inclusive lower bound; `None` if unbounded.
         start: Option<Key>,
-        /// The key after the last; None for MAXVALUE.
+        /// Exclusive upper bound; `None` for MAXVALUE.
         end: Option<Key>,
     },
     /// Values of a list placement, ascending.
     Values(Vec<Key>),
-    /// Every value of a list placement but these, which are ascending.
+    /// All values of a list placement except those listed.
     OtherValues {
-        /// What is not in it.
+        /// The excluded values, in ascending order.
         but: Vec<Key>,
     },
 }
 
-/// Why units are none of a placement.
+/// Why units are invalid for a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnitsError {
-    /// Slots of a range placement and the like.
-    #[error("they are of another sharding function than the placement")]
+    /// The sharding functions differ, such as slots for a range placement.
+    #[error("they do not match the sharding function of the placement")]
     OtherFunction,
-    /// No key is in them.
+    /// The units contain no key.
     #[error("they are empty")]
     Empty,
-    /// Runs or values are not in their order.
-    #[error("their parts do not ascend")]
+    /// Slot ranges, bounds or values are out of order.
+    #[error("their ranges or values are not in ascending order")]
     Order,
-    /// A key has another type or number of columns.
+    /// A key has the wrong type or number of columns.
     #[error("a key does not fit the shard-key columns")]
     Key,
 }
 
 impl Units {
-    /// Whether a key is in them; `types` are the key columns' types.
+    /// Whether the units contain a key; `types` are the key column types.
     pub fn contains(&self, key: &[KeyPart], types: &[KeyType]) -> bool {
         match self {
             Units::Slots(runs) => contains_slot(runs, hash::slot_of(key, types).0),
@@ -64,8 +63,8 @@ impl Units {
         }
     }
 
-    /// Whether a key is in both. Units of different sharding functions, which one
-    /// placement does not have, count as overlapping.
+    /// Whether some key is in both sets of units. Units of different sharding functions, which
+    /// never occur in one placement, count as overlapping.
     pub fn overlaps(&self, other: &Units, types: &[KeyType]) -> bool {
         match (self, other) {
             (Units::Slots(left), Units::Slots(right)) => left
@@ -88,7 +87,7 @@ impl Units {
             | (Units::OtherValues { but }, Units::Values(keys)) => {
                 keys.iter().any(|key| !is_among(but, key))
             }
-            // Nobody can list all values of a type.
+            // Two exclusion lists are assumed never to cover every value of the type.
             (Units::OtherValues { .. }, Units::OtherValues { .. }) => true,
             (
                 Units::Slots(_)
@@ -100,10 +99,10 @@ impl Units {
         }
     }
 
-    /// Whether they are well formed and of the placement's sharding function.
+    /// Checks that the units are well formed and match the placement's sharding function.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// The first problem found.
     pub fn check(&self, placement: &Placement, types: &[KeyType]) -> Result<(), UnitsError> {
         let fits = |key: &Key| {
             key.len() == types.len()
@@ -160,12 +159,11 @@ fn contains_slot(runs: &[Range<u16>], slot: u16) -> bool {
     runs.get(index).is_some_and(|run| run.start <= slot)
 }
 
-/// Whether ascending keys have this one.
 fn is_among(keys: &[Key], key: &[KeyPart]) -> bool {
     keys.binary_search_by(|listed| listed.as_slice().cmp(key)).is_ok()
 }
 
-/// In short, for messages: the first parts and how many there are.
+/// Formats a short summary for messages.
 impl fmt::Display for Units {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -186,14 +184,13 @@ impl fmt::Display for Units {
                 write!(f, "an interval {bounds}")
             }
             Units::Values(keys) => write!(f, "{} listed values", keys.len()),
-            Units::OtherValues { but } => write!(f, "all values but {}", but.len()),
+            Units::OtherValues { but } => write!(f, "all values except {} listed ones", but.len()),
         }
     }
 }
 
 impl Placement {
-    /// Whether every key of the units is owned by `shard`. False for units that are not of
-    /// this placement ([`Units::check`]).
+    /// Whether `shard` owns every key of the units. False if they fail [`Units::check`].
     pub fn owns_all(&self, units: &Units, types: &[KeyType], shard: ShardId) -> bool {
         if units.check(self, types).is_err() {
             return false;
@@ -219,7 +216,7 @@ impl Placement {
                     start = interval.less_than.clone();
                     last = Some(&interval.less_than);
                 }
-                // Above the last bound nobody owns anything.
+                // Keys above the last bound have no owner.
                 match (last, end) {
                     (Some(None), _) => true,
                     (Some(Some(last)), Some(end)) => {
@@ -239,10 +236,10 @@ impl Placement {
         }
     }
 
-    /// Gives all keys of the units to `shard`; every other key stays where it is.
+    /// Assigns all keys of the units to `shard`; other keys keep their owners.
     ///
     /// # Errors
-    /// [`Units::check`] fails; the placement is then as it was.
+    /// [`Units::check`] fails; the placement is left unchanged.
     pub fn assign(
         &mut self,
         units: &Units,
@@ -281,8 +278,8 @@ impl Placement {
     }
 }
 
-/// Cuts the intervals at both bounds and gives what lies between to `shard`. A cut whose two
-/// sides have one owner is taken out again, so that moving to and fro leaves no cuts behind.
+/// Splits the intervals at both bounds and assigns the part between them to `shard`. A split with
+/// the same owner on both sides is merged again, so moving back leaves no extra bounds.
 fn assign_interval(
     intervals: &[RangeUnit],
     (start, end): (Option<&Key>, Option<&Key>),
@@ -335,7 +332,7 @@ fn assign_interval(
     joined
 }
 
-/// The default changes; what is not of the units and was not listed is listed with its owner.
+/// Makes `shard` the default owner. Excluded keys are listed explicitly to keep their owner.
 fn assign_others(map: &mut ListMap, but: &[Key], shard: ShardId) {
     let others: BTreeSet<&Key> = but.iter().collect();
     for (key, owner) in &mut map.values {

@@ -35,13 +35,13 @@ const ASCII: RangeInclusive<char> = '\0'..='\u{7F}';
 /// of the Unicode collations has contractions of them, and it does not get these ranges.
 const CONTEXT_FREE: [RangeInclusive<char>; 3] =
     ['\u{4E00}'..='\u{9FFF}', '\u{AC00}'..='\u{D7A3}', '\u{1F300}'..='\u{1F9FF}'];
-/// With more characters in contractions than this, weights are not computed by character at all.
+/// If more characters than this occur in contractions, per-character weights are not used.
 const IRREGULAR_MAX: usize = 300;
 /// The most levels that `WEIGHT_STRING` has.
 const LEVELS_MAX: usize = 6;
-/// Columns of one query.
+/// Maximum number of columns per query.
 const COLUMNS_MAX: usize = 900;
-/// Bytes of one query, about.
+/// Approximate maximum size of a query, in bytes.
 const QUERY_BYTES: usize = 512 << 10;
 
 /// A connection to a server.
@@ -59,7 +59,7 @@ pub trait WeightSource: Send {
 /// A string to weigh.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
-    /// A string of a statement.
+    /// A string from a statement.
     Text(&'a str),
     /// A column's bytes, in the collation's character set.
     Stored(&'a [u8]),
@@ -78,12 +78,12 @@ impl ServerCollation {
         let characters = self.characters(source, &rules).await?;
         let mut table = WeightTable { rules, characters, contractions: HashSet::new() };
         self.find_contractions(source, &mut table).await?;
-        // Another task may have been faster, with the same result.
+        // Another task may have set the table first, with the same result.
         let _ = self.0.table.set(table);
         Ok(())
     }
 
-    /// Builds the weight table, and caches the strings that were looked up in vain.
+    /// Builds the weight table, and caches the strings that missed the cache.
     ///
     /// # Errors
     /// Those of `source`.
@@ -131,7 +131,7 @@ impl ServerCollation {
         format!("SELECT HEX({})", self.hash_sql(&self.convert_sql(&Input::Text("aZ9_éß中").sql())))
     }
 
-    /// The bytes of a string after conversion to the character set and back.
+    /// Returns SQL for a string's bytes after a round trip through the character set.
     fn round_trip(self, input: Input<'_>) -> String {
         format!("CAST(CONVERT({} USING utf8mb4) AS BINARY)", self.convert_sql(&input.sql()))
     }
@@ -211,8 +211,8 @@ impl ServerCollation {
         Ok(wanted.into_iter().zip(weights).filter_map(character).collect())
     }
 
-    /// Checks every pair within each alphabet. One string has a character between all that come
-    /// before it; only if its weights are unexpected are its pairs weighed one by one.
+    /// Checks every pair within each alphabet. One probe string interleaves a character with all
+    /// earlier ones; its pairs are weighed individually only if its weights are unexpected.
     async fn find_contractions<S: WeightSource>(
         self,
         source: &mut S,

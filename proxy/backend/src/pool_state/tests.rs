@@ -1,5 +1,5 @@
-//! The pool's accounting against any order of events: never more than the limit, nobody
-//! forgotten, nobody served out of turn.
+//! Property tests of pool accounting: in any order of events the limit holds, no waiter is lost,
+//! and waiters are served in order.
 
 use super::*;
 use crate::class::{ConnClass, Rank, Wanted, WorkerId};
@@ -16,21 +16,21 @@ const LIMITS: PoolLimits = PoolLimits {
     lifetime_max: Duration::from_secs(600),
 };
 
-/// A connection of the test: its number and its class.
+/// A fake connection: its id and class.
 type Connection = (u64, ConnClass);
 
 #[derive(Clone, Debug)]
 enum Event {
     Checkout(u8),
     CheckoutIdle(u8),
-    /// The one lent first or last comes back, perhaps with a database chosen meanwhile.
+    /// The first or last lent connection is returned, possibly with a database selected.
     GiveBack {
         first: bool,
         choose_database: bool,
     },
-    /// The one lent first breaks, or could not be opened.
+    /// The first lent connection breaks, or fails to open.
     Break,
-    /// A waiter goes away; which one.
+    /// The waiter at this index is cancelled.
     Cancel(usize),
     Pass(u64),
     RetireAll,
@@ -54,13 +54,12 @@ fn class(bits: u8) -> ConnClass {
     ConnClass { found_rows: bits & 1 != 0, database: bits & 2 != 0, ..ConnClass::default() }
 }
 
-/// Threads that use the pool.
 const WORKERS: usize = 2;
 
-/// Someone who has a place: the connection and where it comes from.
+/// A lent connection and its origin.
 type Lent = (Connection, Origin);
 
-/// The bits of a class, a thread and a rank.
+/// Decodes a class, a thread and a rank from `bits`.
 fn wanted(bits: u8) -> Wanted {
     let rank = if bits & 8 == 0 { Rank::Usual } else { Rank::Holder };
     Wanted { class: class(bits), worker: WorkerId(u16::from(bits >> 2 & 1)), rank }
@@ -102,7 +101,7 @@ impl World {
     fn settle(&mut self, returned: Returned<Connection>) {
         self.closed(usize::from(returned.close.is_some()));
         let Some((ticket, grant)) = returned.grant else { return };
-        // Served in the order in which they came.
+        // Waiters are served in ticket order.
         let (first, wanted) = self.waiting.pop_first().unwrap();
         assert_eq!(first, ticket);
         match grant {
@@ -210,7 +209,7 @@ proptest! {
             world.run(event);
             world.check();
         }
-        // Everybody is served in the end.
+        // Every waiter is eventually served.
         while let Some(_lent) = world.lent.first() {
             world.run(Event::GiveBack { first: true, choose_database: false });
             world.check();

@@ -1,9 +1,9 @@
-//! What the numbers of collations stand for that clients name when they connect.
+//! Maps the collation ids that clients send in the handshake to character sets and collations.
 
 use super::Names;
 use shardline_router::lexer::SqlMode;
 
-/// Numbers, character sets and collations that MariaDB and MySQL have in common, without those that no client may send.
+/// The collations common to MariaDB and MySQL, except those that a client may not use.
 const COLLATIONS: &[(u16, &str, &str)] = &[
     (1, "big5", "big5_chinese_ci"),
     (2, "latin2", "latin2_czech_cs"),
@@ -142,7 +142,7 @@ const COLLATIONS: &[(u16, &str, &str)] = &[
     (246, "utf8mb4", "utf8mb4_unicode_520_ci"),
     (247, "utf8mb4", "utf8mb4_vietnamese_ci"),
 ];
-/// Those that MySQL alone has.
+/// The collations that only MySQL has.
 const OF_MYSQL: &[(u16, &str, &str)] = &[
     (248, "gb18030", "gb18030_chinese_ci"),
     (249, "gb18030", "gb18030_bin"),
@@ -151,8 +151,8 @@ const OF_MYSQL: &[(u16, &str, &str)] = &[
 ];
 
 impl Names {
-    /// The character sets of a client that logs in with a collation's number. From MariaDB 11.5 the
-    /// old default collation of a Unicode character set stands for `uca1400_ai_ci`.
+    /// Returns the character sets of a client that logs in with this collation id. From MariaDB
+    /// 11.5, the former default collation of a Unicode character set maps to `uca1400_ai_ci`.
     pub fn of_login(number: u16, server: SqlMode) -> Names {
         let names = Names::of_collation(number, server.is_mariadb());
         let charset = names.client();
@@ -163,8 +163,8 @@ impl Names {
         remapped.ok().filter(|_| is_remapped).unwrap_or(names)
     }
 
-    /// The character sets that a collation's number stands for. One that the servers do not know is taken as utf8mb4, as
-    /// they take it.
+    /// Returns the character sets for a collation id. Like the servers, treats an unknown id as
+    /// utf8mb4.
     pub(crate) fn of_collation(number: u16, mariadb: bool) -> Names {
         let find = |all: &'static [(u16, &str, &str)]| {
             let at = all.binary_search_by_key(&number, |(number, ..)| *number).ok()?;

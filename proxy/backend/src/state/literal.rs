@@ -1,6 +1,5 @@
-//! Values that were read back from a server, as SQL literals that give the same value,
-//! type and collation again. All of them are ASCII and mean the same in every sql_mode
-//! and character set.
+//! Converts values read from a server to SQL literals that reproduce their value, type and
+//! collation. Every literal is ASCII and means the same in every sql_mode and character set.
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use shardline_wire::{
@@ -9,30 +8,30 @@ use shardline_wire::{
 };
 use std::fmt::{self, Write as _};
 
-/// The text of one literal; only the constructors here make one, so that it can be
-/// spliced into a statement.
+/// The SQL text of one literal. Only the constructors here create one, so it is safe to splice into
+/// a statement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SqlLiteral(Box<str>);
 
-/// Why a value has no literal.
+/// Why a value cannot be written as a literal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LiteralError {
-    /// The text is no number of the column's type.
-    #[error("the server's text '{text}' is not a number")]
+    /// The text is not a number of the column's type.
+    #[error("the server returned '{text}', which is not a valid number")]
     Number {
-        /// The text.
+        /// The invalid text.
         text: String,
     },
-    /// The name is none of a collation.
-    #[error("'{name}' is not the name of a collation")]
+    /// The name is not a valid collation name.
+    #[error("'{name}' is not a valid collation name")]
     Collation {
-        /// The name.
+        /// The invalid name.
         name: String,
     },
-    /// The word is none that SET takes without quotes.
-    #[error("'{word}' is not a plain word")]
+    /// The word cannot be used in SET without quotes.
+    #[error("'{word}' is not a valid unquoted value")]
     Word {
-        /// The word.
+        /// The invalid word.
         word: String,
     },
 }
@@ -43,7 +42,7 @@ impl SqlLiteral {
         SqlLiteral("NULL".into())
     }
 
-    /// A text's characters, where it was made of one; the literal itself otherwise.
+    /// Returns the decoded characters of a string literal, or else the literal itself.
     pub fn plain_text(&self) -> std::borrow::Cow<'_, str> {
         let digits = self.0.strip_prefix("_utf8mb4 x'").and_then(|rest| rest.split('\'').next());
         let bytes = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok());
@@ -58,15 +57,15 @@ impl SqlLiteral {
         SqlLiteral(value.to_string().into())
     }
 
-    /// An unsigned integer, with its type.
+    /// An unsigned integer, cast so that it keeps its type.
     pub fn unsigned(value: u64) -> Self {
         SqlLiteral(format!("CAST({value} AS UNSIGNED)").into())
     }
 
-    /// A number as the server prints it, without its type: for system variables.
+    /// An untyped number as the server prints it, for system variables.
     ///
     /// # Errors
-    /// When the text is no number.
+    /// The text is not a number.
     pub fn number(text: &str) -> Result<Self, LiteralError> {
         let finite = text.parse::<f64>().is_ok_and(f64::is_finite);
         if finite
@@ -83,7 +82,7 @@ impl SqlLiteral {
     /// A DOUBLE, from the server's text.
     ///
     /// # Errors
-    /// When the text is no number.
+    /// The text is not a number.
     pub fn double(text: &str) -> Result<Self, LiteralError> {
         let number = Self::number(text)?;
         if text.contains(['e', 'E']) {
@@ -96,20 +95,20 @@ impl SqlLiteral {
     /// A DECIMAL, from the server's text.
     ///
     /// # Errors
-    /// When the text is no number.
+    /// The text is not a number.
     pub fn decimal(text: &str) -> Result<Self, LiteralError> {
         let number = Self::number(text)?;
         if text.contains(['e', 'E']) {
             return Err(LiteralError::Number { text: text.into() });
         }
-        // Without a point the literal would be an integer.
+        // Without a decimal point, the literal would be an integer.
         if text.contains('.') { Ok(number) } else { Ok(SqlLiteral(format!("{text}.").into())) }
     }
 
     /// A character string given in UTF-8; `collation` is the value's own.
     ///
     /// # Errors
-    /// When `collation` is no name.
+    /// `collation` is not a valid name.
     pub fn text(utf8: &[u8], collation: Option<&str>) -> Result<Self, LiteralError> {
         let mut literal = String::with_capacity(utf8.len() * 2 + 64);
         let Some(collation) = collation else {
@@ -144,10 +143,10 @@ impl SqlLiteral {
         SqlLiteral(literal.into())
     }
 
-    /// A word that SET takes without quotes: `ON`, `OFF`, `utf8mb4`, `STRICT_ALL_TABLES`.
+    /// A word that SET accepts without quotes: `ON`, `OFF`, `utf8mb4`, `STRICT_ALL_TABLES`.
     ///
     /// # Errors
-    /// When it has other characters than letters, digits and `_`.
+    /// The word does not start with a letter, or has characters other than letters, digits and `_`.
     pub fn word(word: &str) -> Result<Self, LiteralError> {
         let plain = word.starts_with(|first: char| first.is_ascii_alphabetic())
             && word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -158,17 +157,17 @@ impl SqlLiteral {
         }
     }
 
-    /// A literal that was one before, from where it was written down.
+    /// Wraps trusted text, such as a stored literal, without validating it.
     pub fn recorded(text: &str) -> Self {
         SqlLiteral(text.into())
     }
 
-    /// The text.
+    /// The literal's SQL text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether it is NULL.
+    /// Whether the literal is NULL.
     pub fn is_null(&self) -> bool {
         &*self.0 == "NULL"
     }
@@ -180,12 +179,12 @@ impl fmt::Display for SqlLiteral {
     }
 }
 
-/// The literal of a user variable's value as a text row has it, in UTF-8 unless it is
-/// binary. `collation` is what `COLLATION(@name)` says; without it a character string gets
-/// the default of utf8mb4.
+/// Converts a user variable's value from a text row, in UTF-8 unless binary, to a literal.
+/// `collation` is the result of `COLLATION(@name)`; without it, a character string gets the default
+/// collation of utf8mb4.
 ///
 /// # Errors
-/// When the value is none of the column's type.
+/// The value does not match the column's type.
 pub fn user_variable_literal(
     column: &ColumnDefinition,
     value: Option<&[u8]>,
@@ -211,11 +210,11 @@ pub fn user_variable_literal(
     }
 }
 
-/// The literal of a session variable's value (`@@session.name`) as a text row has it in
-/// UTF-8: a number or a string, without a type of its own.
+/// Converts a session variable's value (`@@session.name`) from a UTF-8 text row to an untyped
+/// number or string literal.
 ///
 /// # Errors
-/// When the value is none of the column's type.
+/// The value does not match the column's type.
 pub fn system_variable_literal(
     column: &ColumnDefinition,
     value: Option<&[u8]>,
@@ -239,8 +238,8 @@ pub fn system_variable_literal(
     }
 }
 
-/// Whether values of the type are bytes as they are; dates, which are binary to the
-/// protocol too, are text.
+/// Whether values of this type are raw bytes. Dates are text, although the protocol marks them as
+/// binary too.
 fn is_bytes(kind: ColumnType) -> bool {
     kind.layout() == Some(Layout::Bytes)
 }

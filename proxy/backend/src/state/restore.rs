@@ -1,32 +1,31 @@
-//! The difference between what a connection has and what a session wants, as the
-//! commands that turn the one into the other. They are sent in one write with the
-//! session's own command.
+//! Computes the commands that change a connection's state to a session's. They are sent in the same
+//! write as the session's own command.
 
 use super::{LOCK_WAIT_TIMEOUT, SessionState};
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 
-/// Checks that MySQL (8.4, 9.7) turns off when they are set to DEFAULT, though a new session has them on.
+/// Checks that MySQL (8.4, 9.7) disables when set to DEFAULT, although new sessions enable them.
 const OFF_BY_DEFAULT: [&str; 2] = ["foreign_key_checks", "unique_checks"];
 
-/// One command of a [`Restore`]; each is answered by one OK packet.
+/// One command of a [`Restore`]; its response is a single OK packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreCommand {
-    /// COM_INIT_DB with this name.
+    /// COM_INIT_DB with this database name.
     InitDb(Box<str>),
-    /// COM_QUERY with this text.
+    /// COM_QUERY with this SQL text.
     Query(String),
 }
 
-/// What must be sent, in this order, before a statement; at most six commands.
+/// The commands to send before a statement; at most 6.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
-    /// The commands.
+    /// The commands, in order.
     pub commands: SmallVec<[RestoreCommand; 2]>,
 }
 
 impl Restore {
-    /// Whether nothing is to be sent.
+    /// Whether there is nothing to send.
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
@@ -40,7 +39,7 @@ impl Restore {
         wanted: &SessionState,
         is_mariadb: bool,
     ) {
-        // MySQL restricts this variable, which the proxy sets for any client's copies of rows.
+        // MySQL restricts this variable, which the proxy sets to materialize rows for any client.
         let strict_mode = [applied, wanted].map(|state| state.variable("innodb_strict_mode"));
         let needs_role =
             wanted.is_privileged() || (!is_mariadb && strict_mode[0] != strict_mode[1]);
@@ -54,25 +53,25 @@ impl Restore {
     }
 }
 
-/// Why a connection cannot be given a session's state.
+/// Why a session's state cannot be applied to a connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotRestorable {
-    /// A database is chosen and the session has none; no command takes it back.
+    /// The connection has a default database and the session has none; no command deselects it.
     #[error("the connection uses database '{database}' and the session uses none")]
     Database {
-        /// The connection's.
+        /// The connection's database.
         database: String,
     },
-    /// A variable was set that no statement can put back.
-    #[error("the connection has set a variable that cannot be put back")]
+    /// A variable was set that no statement can reset.
+    #[error("the connection has set a variable that cannot be reset")]
     Variable,
 }
 
-/// The commands that make `wanted` of `applied`. `SET TRANSACTION` comes last and is for
-/// the statement that follows.
+/// Returns the commands that change `applied` to `wanted`. `SET TRANSACTION` comes last, and
+/// applies to the statement that follows.
 ///
 /// # Errors
-/// When no command can do it: use another connection.
+/// No command can make the change; use another connection.
 pub fn diff(applied: &SessionState, wanted: &SessionState) -> Result<Restore, NotRestorable> {
     let mut restore = Restore::default();
     if applied == wanted && wanted.next_transaction().is_none() {
@@ -110,11 +109,11 @@ pub fn diff(applied: &SessionState, wanted: &SessionState) -> Result<Restore, No
     Ok(restore)
 }
 
-/// `name=literal` for everything that differs: first what goes back to its default, so
-/// that another name of the same variable wins.
+/// Lists an assignment for every difference. Resets to DEFAULT come first, so that an assignment to
+/// an alias of the same variable wins.
 fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
     let mut list = String::new();
-    // Beside what is set it depends on the transaction.
+    // This value depends on the transaction as well as on the session's setting.
     let lock_wait = wanted.lock_wait();
     if applied.lock_wait() != lock_wait {
         push_assignment(&mut list, format_args!("@@session.{LOCK_WAIT_TIMEOUT}={lock_wait}"));
@@ -150,7 +149,7 @@ fn assignments(applied: &SessionState, wanted: &SessionState) -> String {
 
 fn push_names(list: &mut String, wanted: &SessionState) {
     let names = wanted.names();
-    // SET NAMES also gives the collation to the results, whose columns show its number.
+    // SET NAMES also applies the collation to results, whose column definitions show its id.
     let (charset, _) = names.collation().split_once('_').unwrap_or((names.collation(), ""));
     if names.client() == charset && names.results() == Some(charset) {
         push_assignment(list, format_args!("NAMES {charset} COLLATE {}", names.collation()));
@@ -172,7 +171,7 @@ fn push_assignment(list: &mut String, assignment: std::fmt::Arguments<'_>) {
     let _ = list.write_fmt(assignment);
 }
 
-/// An identifier in backticks, which every sql_mode reads.
+/// A backtick-quoted identifier, which is valid in every sql_mode.
 struct Quoted<'a>(&'a str);
 
 impl std::fmt::Display for Quoted<'_> {

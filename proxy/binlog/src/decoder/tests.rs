@@ -1,4 +1,4 @@
-//! Streams made by hand.
+//! Decoder tests on synthetic event streams.
 
 use super::*;
 
@@ -43,7 +43,7 @@ fn the_files_first_event_decides_on_checksums() {
     broken[20] ^= 1;
     let error = decoder.decode(Bytes::from(broken)).expect_err("a flipped bit");
     assert_eq!(error, DecodeError::Checksum { kind: 16, end: 9 });
-    // The next file has none; its first event has room for one.
+    // The next file has no checksums, but its first event still has the checksum field.
     let mut body = format_body(0);
     body.extend([0; 4]);
     assert!(decoder.decode(event(15, 0, &body, false)).is_ok());

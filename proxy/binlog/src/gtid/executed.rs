@@ -1,20 +1,20 @@
-//! How far a log is: positions of MariaDB's servers, sets of transactions of MySQL's. Pure.
+//! The executed GTID set: a GTID position on MariaDB, a GTID set on MySQL. No I/O.
 
 use super::{GtidPosition, GtidSet, MariadbGtid, MysqlGtidEvent, Source};
 use bytes::Bytes;
 use std::{fmt, str::FromStr};
 
-/// A transaction.
+/// A global transaction id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Gtid {
-    /// Of MariaDB.
+    /// A MariaDB GTID.
     Mariadb(MariadbGtid),
-    /// Of MySQL: who has numbered it, and the number.
+    /// A MySQL GTID: source and transaction number.
     Mysql(Source, u64),
 }
 
 impl Gtid {
-    /// The transaction that an event of a log begins; None when it begins none.
+    /// The GTID of the transaction that `event` starts; `None` if it is not a GTID event.
     pub fn of_event(event: &Bytes) -> Option<Self> {
         let mysqls = || {
             let found = MysqlGtidEvent::of_event(event)?;
@@ -24,12 +24,12 @@ impl Gtid {
     }
 }
 
-/// All transactions up to somewhere.
+/// The transactions executed up to some point in a binlog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// Of MariaDB's servers: the last ones.
+    /// MariaDB: the last GTID of each domain.
     Mariadb(GtidPosition),
-    /// Of MySQL's: all of them.
+    /// MySQL: the full GTID set.
     Mysql(GtidSet),
 }
 
@@ -47,7 +47,7 @@ impl Reach {
         }
     }
 
-    /// Whether all of another one is in this one.
+    /// Whether `self` contains all of `other`.
     pub fn has(&self, other: &Self) -> bool {
         match (self, other) {
             (Reach::Mariadb(own), Reach::Mariadb(other)) => own.has(other),
@@ -56,7 +56,7 @@ impl Reach {
         }
     }
 
-    /// Goes on to a transaction.
+    /// Advances to include `gtid`.
     pub fn reach(&mut self, gtid: Gtid) {
         match (self, gtid) {
             (Reach::Mariadb(own), Gtid::Mariadb(gtid)) => own.reach(gtid),
@@ -65,7 +65,7 @@ impl Reach {
         }
     }
 
-    /// One transaction alone.
+    /// Creates a position from a single GTID.
     pub fn of(gtid: Gtid) -> Self {
         match gtid {
             Gtid::Mariadb(gtid) => Reach::Mariadb(std::iter::once(gtid).collect()),
@@ -87,9 +87,9 @@ impl fmt::Display for Reach {
     }
 }
 
-/// The text is neither.
+/// The text is neither a MariaDB GTID position nor a MySQL GTID set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no position of a log")]
+#[error("invalid GTID position {0:?}")]
 pub struct NoReach(String);
 
 impl FromStr for Reach {

@@ -1,4 +1,4 @@
-//! MariaDB's transaction ids. The event that carries one also begins its transaction.
+//! MariaDB GTIDs. A GTID event also starts its transaction.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,19 +10,19 @@ use crate::error::DecodeError;
 use crate::header::{EventHeader, EventKind, HEADER_LENGTH};
 use crate::reader::Reader;
 
-/// `domain-server-sequence`.
+/// A MariaDB GTID: `domain-server-sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MariadbGtid {
     /// Replication domain.
     pub domain: u32,
-    /// The server that first executed the transaction.
+    /// The `server_id` of the server that first executed the transaction.
     pub server: u32,
-    /// Number within the domain.
+    /// Sequence number within the domain.
     pub sequence: u64,
 }
 
 impl MariadbGtid {
-    /// The id of the transaction that an event begins; None when it begins none.
+    /// Returns the GTID in a raw event, or `None` if it is not a valid MariaDB GTID event.
     pub fn of_event(event: &Bytes) -> Option<Self> {
         let header = EventHeader::decode(event).ok()?;
         if EventKind::from_byte(header.kind) != Some(EventKind::MariadbGtid) {
@@ -39,9 +39,9 @@ impl fmt::Display for MariadbGtid {
     }
 }
 
-/// The text is not `domain-server-sequence`.
+/// The text is not a GTID of the form `domain-server-sequence`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a MariaDB transaction id, which is domain-server-sequence")]
+#[error("invalid MariaDB GTID: expected domain-server-sequence")]
 pub struct NotAGtid;
 
 impl FromStr for MariadbGtid {
@@ -65,23 +65,23 @@ impl FromStr for MariadbGtid {
     }
 }
 
-/// The last transaction of each domain: how far a server is, or a copy of its log. Written as the servers do,
-/// `0-1-5,1-1-7`.
+/// The replication position of a server or a binlog copy: the last GTID of each domain. Uses the
+/// server's text format, `0-1-5,1-1-7`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GtidPosition(BTreeMap<u32, MariadbGtid>);
 
 impl GtidPosition {
-    /// Goes on to a transaction.
+    /// Sets the position of `gtid`'s domain to `gtid`.
     pub fn reach(&mut self, gtid: MariadbGtid) {
         self.0.insert(gtid.domain, gtid);
     }
 
-    /// The last transaction of each domain.
+    /// Iterates over the last GTID of each domain.
     pub fn iter(&self) -> impl Iterator<Item = MariadbGtid> {
         self.0.values().copied()
     }
 
-    /// Whether everything up to another position is before this one. Sequences of a domain only grow.
+    /// Whether this position is at or past `other` in every domain. Sequence numbers only grow.
     pub fn has(&self, other: &Self) -> bool {
         other.0.values().all(|wanted| {
             self.0.get(&wanted.domain).is_some_and(|known| known.sequence >= wanted.sequence)
@@ -119,33 +119,33 @@ impl FromStr for GtidPosition {
     }
 }
 
-/// The start of a transaction, or the mark before one statement that is its own transaction.
+/// A MariaDB `GTID_EVENT`, which starts a transaction or a standalone statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MariadbGtidEvent {
-    /// Its id.
+    /// The transaction's GTID.
     pub gtid: MariadbGtid,
-    /// One event follows and there is no commit: DDL, mostly.
+    /// `FL_STANDALONE`: a single event follows, with no commit. Mostly DDL.
     pub standalone: bool,
-    /// Whether all of it can be rolled back: no table of an engine without transactions.
+    /// `FL_TRANSACTIONAL`: no nontransactional table is changed, so a full rollback is possible.
     pub transactional: bool,
-    /// Whether it is DDL.
+    /// `FL_DDL`: the event group contains DDL.
     pub ddl: bool,
-    /// What XA does here.
+    /// The XA phase; `None` if this is not an XA transaction.
     pub xa: Option<XaStep>,
 }
 
-/// The part of an XA transaction that an event stands for.
+/// The phase of an XA transaction that a GTID event starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum XaStep {
-    /// The changes follow, ended by XA PREPARE.
+    /// The changes follow, ending with XA PREPARE.
     Prepare,
-    /// XA COMMIT or XA ROLLBACK of what was prepared before.
+    /// XA COMMIT or XA ROLLBACK of a prepared transaction.
     Complete,
 }
 
 impl MariadbGtidEvent {
     pub(crate) fn decode(body: Bytes, server: u32) -> Result<Self, DecodeError> {
-        let field = "transaction id";
+        let field = "GTID event";
         let mut reader = Reader::new(body);
         let sequence = reader.u64(field)?;
         let domain = reader.u32(field)?;
@@ -164,9 +164,9 @@ impl MariadbGtidEvent {
     }
 }
 
-/// The last id of each domain before a file begins.
+/// Decodes a `GTID_LIST_EVENT`: the last GTID of each domain before the file starts.
 pub(crate) fn decode_list(body: Bytes) -> Result<Vec<MariadbGtid>, DecodeError> {
-    let field = "list of transaction ids";
+    let field = "GTID list";
     let mut reader = Reader::new(body);
     let count = reader.u32(field)? & 0x0fff_ffff;
     if reader.remaining() / 16 < count as usize {

@@ -1,4 +1,4 @@
-//! MySQL's transaction ids: events, with and without tag, and sets as intervals.
+//! MySQL GTIDs: tagged and untagged GTID events, and GTID sets.
 //!
 //! Source: the comments on `Gtid_event`, `Gtid_set::encode` and the serialization library in MySQL.
 
@@ -11,17 +11,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 use data_encoding::HEXLOWER_PERMISSIVE;
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-/// The longest tag.
+/// Maximum tag length in bytes.
 const TAG_MAX: usize = 32;
-/// The most intervals that a set may have.
+/// Maximum number of intervals in a decoded GTID set.
 const INTERVALS_MAX: usize = 1 << 20;
 
-/// Who numbers transactions: a server, and within it a tag, which is empty for none.
+/// The source of a GTID: a server UUID and an optional tag.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Source {
     /// The server's UUID.
     pub uuid: [u8; 16],
-    /// The tag.
+    /// The GTID tag; empty if untagged.
     pub tag: Box<str>,
 }
 
@@ -32,17 +32,17 @@ impl fmt::Display for Source {
     }
 }
 
-/// The start of a transaction.
+/// A MySQL GTID event, which starts a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MysqlGtidEvent {
-    /// Who numbered it; `None` with `gtid_mode=OFF`.
+    /// The GTID's source; `None` with `gtid_mode=OFF`.
     pub source: Option<Source>,
-    /// Its number; 0 with `gtid_mode=OFF`.
+    /// The transaction sequence number; 0 with `gtid_mode=OFF`.
     pub number: u64,
 }
 
 impl MysqlGtidEvent {
-    /// What an event says that begins a transaction; None when it begins none.
+    /// Decodes a raw event. Returns `None` unless it is a valid, non-anonymous GTID event.
     pub fn of_event(event: &Bytes) -> Option<Self> {
         let header = EventHeader::decode(event).ok()?;
         let body = event.slice(HEADER_LENGTH..);
@@ -53,9 +53,9 @@ impl MysqlGtidEvent {
         }
     }
 
-    /// The two events without tag.
+    /// Decodes a `GTID_LOG_EVENT` or an `ANONYMOUS_GTID_LOG_EVENT`.
     pub(crate) fn decode(body: Bytes, anonymous: bool) -> Result<Self, DecodeError> {
-        let field = "transaction id";
+        let field = "GTID event";
         let mut reader = Reader::new(body);
         reader.skip(1, field)?;
         let uuid = reader.array(field)?;
@@ -64,13 +64,13 @@ impl MysqlGtidEvent {
         Ok(Self { source, number })
     }
 
-    /// The event with tag: fields with numbers, in rising order, whose lengths the reader must know. The
-    /// first four are all that is wanted.
+    /// Decodes a `GTID_TAGGED_LOG_EVENT`. Its fields are numbered in ascending order and have no
+    /// length prefix. Only the first 4 are needed.
     pub(crate) fn decode_tagged(body: Bytes) -> Result<Self, DecodeError> {
-        let field = "tagged transaction id";
+        let field = "tagged GTID event";
         let invalid = DecodeError::Invalid { field };
         let mut reader = Reader::new(body);
-        // Version of the format, size of the message, last field that must be understood.
+        // Header: format version, message size, and last non-ignorable field id.
         if variable(&mut reader)? != 1 {
             return Err(invalid);
         }
@@ -88,7 +88,7 @@ impl MysqlGtidEvent {
                     }
                     uuid = Some(bytes);
                 }
-                // Signed numbers have their sign in the lowest bit.
+                // Signed integers store the sign in the lowest bit.
                 2 => number = Some(variable(&mut reader)?).filter(|n| n & 1 == 0).map(|n| n >> 1),
                 3 => tag = Some(decode_tag(&mut reader)?),
                 _ => return Err(invalid),
@@ -103,9 +103,9 @@ impl MysqlGtidEvent {
     }
 }
 
-/// An integer of 1 to 9 bytes: the count of trailing ones in the first byte is that of more bytes.
+/// Reads a 1- to 9-byte integer. The first byte's trailing 1 bits count the bytes that follow.
 fn variable(reader: &mut Reader) -> Result<u64, DecodeError> {
-    let field = "number of variable length";
+    let field = "variable-length integer";
     let first = reader.u8(field)?;
     let more = first.trailing_ones();
     let high = reader.uint(more as usize, field)?;
@@ -137,25 +137,25 @@ fn decode_tag(reader: &mut Reader) -> Result<Box<str>, DecodeError> {
     text(&tag, "tag")
 }
 
-/// A set of transactions: for each source, intervals from a first number to the one after the last.
+/// A GTID set: for each source, half-open intervals of transaction numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GtidSet {
     intervals: BTreeMap<Source, Vec<(u64, u64)>>,
 }
 
 impl GtidSet {
-    /// Whether nothing is in it.
+    /// Whether the set contains no GTIDs.
     pub fn is_empty(&self) -> bool {
         self.intervals.is_empty()
     }
 
-    /// Whether a transaction is in it.
+    /// Whether the set contains the GTID `source:number`.
     pub fn contains(&self, source: &Source, number: u64) -> bool {
         let intervals = self.intervals.get(source).map_or(&[][..], Vec::as_slice);
         intervals.iter().any(|(start, end)| (*start..*end).contains(&number))
     }
 
-    /// Adds one transaction.
+    /// Adds the GTID `source:number`.
     pub fn insert(&mut self, source: Source, number: u64) {
         self.add(source, number, number.saturating_add(1));
     }
@@ -174,14 +174,14 @@ impl GtidSet {
         *intervals = merged;
     }
 
-    /// Adds all of another one.
+    /// Adds all GTIDs of `other`.
     pub fn extend(&mut self, other: &Self) {
         for (source, intervals) in &other.intervals {
             intervals.iter().for_each(|(start, end)| self.add(source.clone(), *start, *end));
         }
     }
 
-    /// What is here and not in another one.
+    /// Returns the GTIDs that are in this set but not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         let mut rest = Self::default();
@@ -206,13 +206,13 @@ impl GtidSet {
         rest
     }
 
-    /// Whether a server has numbered something in it.
+    /// Whether the set contains any GTID with this server UUID.
     pub fn has_of(&self, uuid: &[u8; 16]) -> bool {
         self.intervals.keys().any(|source| source.uuid == *uuid)
     }
 
-    /// The form that the servers send and take. Both forms begin with the count of sources; the one with
-    /// tags marks itself in the highest and the lowest byte of it.
+    /// Appends the server's binary encoding. It starts with the number of sources; the tagged
+    /// format sets the highest and lowest bytes of that field to 1.
     pub fn encode(&self, out: &mut BytesMut) {
         let count = self.intervals.len() as u64;
         let tagged = self.intervals.keys().any(|source| !source.tag.is_empty());
@@ -231,9 +231,9 @@ impl GtidSet {
         }
     }
 
-    /// Reads what `encode` writes, such as the body of PREVIOUS_GTIDS.
+    /// Decodes the format that `encode` writes, such as the body of a `PREVIOUS_GTIDS` event.
     pub fn decode(body: Bytes) -> Result<Self, DecodeError> {
-        let field = "set of transaction ids";
+        let field = "GTID set";
         let invalid = DecodeError::Invalid { field };
         let mut reader = Reader::new(body);
         let head = reader.u64(field)?;
@@ -281,15 +281,15 @@ impl fmt::Display for GtidSet {
     }
 }
 
-/// The text is not a set as `@@gtid_executed` prints it.
+/// The text is not a GTID set in the format of `@@gtid_executed`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a part of a set of transaction ids")]
+#[error("invalid GTID set element {0:?}")]
 pub struct NotASet(String);
 
 impl FromStr for GtidSet {
     type Err = NotASet;
 
-    /// Reads `uuid:1-5:8,uuid:tag:1`. A tag holds for the intervals after it.
+    /// Parses `uuid:1-5:8,uuid:tag:1`. A tag applies to the intervals that follow it.
     fn from_str(text: &str) -> Result<Self, NotASet> {
         let mut set = Self::default();
         for group in text.split(',').map(str::trim).filter(|group| !group.is_empty()) {
@@ -320,7 +320,7 @@ impl FromStr for GtidSet {
     }
 }
 
-/// A server's UUID from its text.
+/// Parses a server UUID; `None` if it is malformed.
 pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
     let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b'-').collect();
     HEXLOWER_PERMISSIVE.decode(&digits).ok()?.try_into().ok()

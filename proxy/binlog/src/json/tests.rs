@@ -1,4 +1,4 @@
-//! Binary values made by hand from the format's description.
+//! Tests on binary JSON values built from the format description.
 
 use super::*;
 
@@ -58,7 +58,7 @@ fn objects_and_arrays() {
 
 #[test]
 fn a_value_that_contains_itself_ends() {
-    // An array of two elements that both are the array.
+    // An array whose two elements both point back to the array.
     let bytes = [2, 2, 0, 10, 0, 2, 0, 0, 2, 0, 0];
     assert!(text(&bytes).is_err());
     // Deep nesting.

@@ -1,10 +1,10 @@
-//! JSON's text as MySQL prints it.
+//! Formats JSON as text, the way MySQL does.
 
 use std::fmt::{self, Write};
 
 use super::Json;
 
-/// Digits before the point, or zeros after it, from which on MySQL prints an exponent.
+/// Digits before the point, or zeros after it, at which MySQL switches to exponent notation.
 const PLACES_MAX: i32 = 15;
 
 impl fmt::Display for Json {
@@ -63,7 +63,7 @@ fn write_string(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     f.write_char('"')
 }
 
-/// The fewest digits that give the same number again, with a point or an exponent.
+/// Writes the shortest form that round-trips, always with a decimal point or an exponent.
 fn write_double(f: &mut fmt::Formatter<'_>, number: f64) -> fmt::Result {
     let scientific = format!("{number:e}");
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

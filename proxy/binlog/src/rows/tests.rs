@@ -1,4 +1,4 @@
-//! Rows events made by hand.
+//! Tests on synthetic rows events.
 
 use super::*;
 use crate::column::ColumnType;
@@ -32,7 +32,7 @@ fn images_with_all_and_with_some_columns() {
     assert_eq!(found[0].after, Some(vec![Some(Value::Int(5)), text("a")]));
     assert_eq!(found[1].after, Some(vec![Some(Value::Int(6)), Some(Value::Null)]));
     assert_eq!(found.len(), 2);
-    // An update that logs all columns before and only the second one after.
+    // An update with a full before image and only the second column in the after image.
     let mut event =
         rows(ChangeKind::Update, &[2, 3, 2, 0, 5, 1, b'a', 0, 1, b'b']).expect("a rows event");
     let images = event.next().expect("a row").expect("images");
@@ -48,7 +48,7 @@ fn broken_rows_end_the_event() {
     assert!(event.next().is_none());
     assert!(rows(ChangeKind::Insert, &[3, 3]).is_err());
     assert!(rows(ChangeKind::Insert, &[2, 3]).is_err());
-    // Images without columns would never end.
+    // Images with no columns would make the iterator loop forever.
     let mut event = rows(ChangeKind::Insert, &[2, 0, 1, 1]).expect("a rows event");
     assert!(event.next().expect("an answer").is_err());
 }

@@ -1,5 +1,5 @@
-//! The optional fields at the end of a table map: a type, a length and a value each. Fields of types
-//! that are not known are left out: the servers add new ones, and none changes what the others mean.
+//! The optional type-length-value metadata fields at the end of a table map. Unknown types are
+//! skipped: servers add new ones, and no field changes the meaning of another.
 
 use bytes::Bytes;
 
@@ -57,12 +57,12 @@ fn is_text(column: &Column) -> bool {
     column.kind.is_text()
 }
 
-/// MariaDB counts geometries among the columns with a character set.
+/// MariaDB's character set metadata also covers spatial columns.
 fn is_text_or_geometry(column: &Column) -> bool {
     is_text(column) || is_geometry(column)
 }
 
-/// MySQL counts vectors.
+/// MySQL's character set metadata also covers `VECTOR` columns.
 fn is_text_or_vector(column: &Column) -> bool {
     is_text(column) || is_vector(column)
 }
@@ -91,7 +91,7 @@ fn set_charset(column: &mut Column, number: u64) {
     column.charset = u32::try_from(number).ok();
 }
 
-/// Bits from the highest of each byte on, one for each numeric column.
+/// Reads the `SIGNEDNESS` bitmap: one bit per numeric column, most significant bit first.
 fn signs(bits: Bytes, columns: &mut [Column]) -> Result<(), DecodeError> {
     let numeric = columns.iter_mut().filter(|column| column.kind.is_numeric());
     let mut count = 0usize;
@@ -112,7 +112,7 @@ fn visibility(bits: &[u8], columns: &mut [Column]) {
     }
 }
 
-/// A number that most of the chosen columns have, then pairs of a place among them and a number.
+/// Reads a default collation for the `chosen` columns, then (index, collation) exceptions.
 fn default_charset(
     value: &mut Reader,
     columns: &mut [Column],
@@ -130,7 +130,7 @@ fn default_charset(
     Ok(())
 }
 
-/// A number for each of the chosen columns.
+/// Reads one length-encoded integer for each `chosen` column.
 fn each(
     value: &mut Reader,
     columns: &mut [Column],

@@ -1,65 +1,65 @@
-//! A table as `information_schema` describes it: plain data that the caller reads, by these queries or
-//! its own.
+//! Table definitions from `information_schema`. They are plain data: the caller runs the queries,
+//! either those provided here or its own.
 
 use super::UndoError;
 use super::sql_type::SqlType;
 use crate::literal;
 
-/// How triggers begin that do nothing when rows are written by the account that undoes and moves.
+/// Prefix of trigger bodies that do nothing for the account that compensates and moves rows.
 pub const OF_CLIENTS: &str = "BEGIN /*shardline:*/ IF USER()";
 
 /// A table's definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableDefinition {
-    /// Database.
+    /// The database name.
     pub database: String,
-    /// Table.
+    /// The table name.
     pub table: String,
-    /// Columns in their order, generated and invisible ones included.
+    /// The columns in table order, including generated and invisible ones.
     pub columns: Vec<ColumnDefinition>,
     /// Names of the primary key's columns.
     pub primary_key: Vec<String>,
     /// The storage engine; empty for a view.
     pub engine: String,
-    /// Whether old rows are kept (MariaDB's `WITH SYSTEM VERSIONING`).
+    /// Whether the table is system-versioned (MariaDB's `WITH SYSTEM VERSIONING`).
     pub system_versioned: bool,
-    /// Names of its triggers, but for those that run for clients alone.
+    /// Names of the table's triggers, except those that fire only for client statements.
     pub triggers: Vec<String>,
-    /// Foreign keys of other tables to this one that change those tables' rows: `constraint of database.table`.
+    /// Foreign keys to this table that cascade to child rows, as `constraint of database.table`.
     pub cascades: Vec<String>,
 }
 
 /// A column's definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ColumnDefinition {
-    /// Its name.
+    /// The column name.
     pub name: String,
-    /// Its type.
+    /// The column type.
     pub kind: SqlType,
-    /// Whether the server computes it.
+    /// Whether this is a generated column, and of which kind.
     pub generated: Generated,
     /// Whether the server sets it when the row changes (`ON UPDATE CURRENT_TIMESTAMP`).
     pub on_update: bool,
 }
 
-/// Whether and when a column is computed.
+/// The kind of a generated column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Generated {
-    /// It is written.
+    /// An ordinary column, not generated.
     No,
-    /// Computed when read. What the binlog has of it may be out of date.
+    /// `VIRTUAL`: computed on read. Its value in the binlog may be stale.
     Virtual,
-    /// Computed when the row is written.
+    /// `STORED`: computed when the row is written.
     Stored,
 }
 
-/// One row of an answer, each value as text.
+/// One row of a text result set; `None` is NULL.
 pub type TextRow = Vec<Option<String>>;
 
-/// The queries whose answers [`TableDefinition::from_rows`] takes, in its order.
+/// Returns the queries whose results [`TableDefinition::from_rows`] expects, in order.
 pub fn queries(database: &str, table: &str) -> [String; 5] {
     let is = |column: &str, name: &str| {
-        // The first condition is for the server's shortcuts, the second for names that differ in case.
+        // The first condition enables the server's lookup optimization; the second checks case.
         let name = literal::text("utf8mb4", name.as_bytes());
         format!("{column} = {name} AND CAST({column} AS BINARY) = CAST({name} AS BINARY)")
     };
@@ -92,7 +92,7 @@ pub fn queries(database: &str, table: &str) -> [String; 5] {
 }
 
 impl TableDefinition {
-    /// Puts the answers to [`queries`] together.
+    /// Builds a definition from the results of [`queries`].
     pub fn from_rows(
         database: &str,
         table: &str,
@@ -124,13 +124,13 @@ impl TableDefinition {
         })
     }
 
-    /// `database.table`.
+    /// Returns `database.table`.
     pub fn full_name(&self) -> String {
         format!("{}.{}", self.database, self.table)
     }
 
-    /// Whether changes of its rows can be undone from the binlog; to be asked before a transaction may
-    /// write to it.
+    /// Checks that changes to this table can be undone from the binlog. Call it before letting a
+    /// transaction write to the table.
     pub fn check(&self) -> Result<(), UndoError> {
         let table = self.full_name();
         if !self.engine.eq_ignore_ascii_case("InnoDB") {

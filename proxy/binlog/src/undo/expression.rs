@@ -1,4 +1,4 @@
-//! A column's value as a condition that only the very same value meets, and as what is written.
+//! SQL expressions for a column value: exact-match predicates, and literals to write.
 
 use super::{definition::ColumnDefinition, sql_type::SqlType};
 use crate::{
@@ -9,17 +9,16 @@ use crate::{
 use bytes::Bytes;
 use data_encoding::HEXUPPER;
 
-/// Why a value has no expression.
+/// Why a value cannot be expressed in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unfit {
-    /// The value's type is not the column's.
+    /// The value's type does not match the column's.
     Type,
-    /// The value is JSON that cannot be read, or holds bytes of an SQL type that JSON functions
-    /// cannot make.
+    /// The value is malformed JSON, or holds an opaque value that JSON functions cannot produce.
     Json,
 }
 
-/// A value as the column's definition sees it: with its sign, and filled up to its length.
+/// Normalizes a value for its column: applies the signedness and pads fixed-length binary types.
 pub(super) fn normal(value: &Value, kind: &SqlType) -> Result<Value, Unfit> {
     Ok(match (value, kind) {
         (Value::Int(number), SqlType::Int { bytes, unsigned: true }) => {
@@ -34,7 +33,7 @@ pub(super) fn normal(value: &Value, kind: &SqlType) -> Result<Value, Unfit> {
     })
 }
 
-/// A condition that is true for this value only, bit by bit.
+/// Builds a predicate that matches only this exact value, bit for bit.
 pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unfit> {
     let name = literal::name(&column.name);
     let as_text = |text: &dyn std::fmt::Display| format!("CAST({name} AS CHAR) <=> '{text}'");
@@ -54,11 +53,11 @@ pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unf
         (SqlType::Text { .. } | SqlType::Binary { .. } | SqlType::Bytes, Value::Bytes(bytes)) => {
             as_bytes(bytes)
         }
-        // No cast takes these everywhere.
+        // No CAST accepts these types on every server.
         (SqlType::Geometry | SqlType::Vector, Value::Bytes(bytes)) => {
             format!("UNHEX(HEX({name})) <=> {}", literal::binary(bytes))
         }
-        // The server prints both: it alone knows how it prints.
+        // Let the server format both sides, since only it knows its exact JSON output.
         (SqlType::Json, Value::Json(_)) => {
             format!("CAST({name} AS BINARY) <=> CAST({} AS BINARY)", written(column, value)?)
         }
@@ -74,13 +73,13 @@ pub(super) fn is(column: &ColumnDefinition, value: &Value) -> Result<String, Unf
     })
 }
 
-/// For columns of a key: a condition that the key's index can be searched by, when the exact one
-/// cannot. It is true for the value, and maybe for others.
+/// Builds an index-friendly predicate for a key column whose exact predicate cannot use an index.
+/// It matches the value and possibly others.
 pub(super) fn found_by(column: &ColumnDefinition, value: &Value) -> Option<String> {
     let name = literal::name(&column.name);
     let literal = match (&column.kind, value) {
         (SqlType::Text { charset }, Value::Bytes(bytes)) => {
-            // A literal that is not well formed would be an error.
+            // A malformed string literal would cause an error.
             let unicode = charset.starts_with("utf8");
             if unicode && std::str::from_utf8(bytes).is_err() {
                 return None;
@@ -89,7 +88,7 @@ pub(super) fn found_by(column: &ColumnDefinition, value: &Value) -> Option<Strin
         }
         (SqlType::Binary { .. } | SqlType::Bytes, Value::Bytes(bytes)) => literal::binary(bytes),
         (SqlType::Bit, Value::Bit(number)) => number.to_string(),
-        // The number 0 and the text '0' mean other years.
+        // The number 0 and the string '0' denote different years.
         (SqlType::Year, Value::Year(year)) if *year != 0 => year.to_string(),
         (SqlType::Date, Value::Date(_))
         | (SqlType::Time { .. }, Value::Time(_))
@@ -100,13 +99,13 @@ pub(super) fn found_by(column: &ColumnDefinition, value: &Value) -> Option<Strin
     Some(format!("{name} = {literal}"))
 }
 
-/// The value as it is written to the column.
+/// Formats the value as a SQL expression to store in the column.
 pub(super) fn written(column: &ColumnDefinition, value: &Value) -> Result<String, Unfit> {
     Ok(match (&column.kind, value) {
         (_, Value::Null) => "NULL".to_owned(),
         (SqlType::Int { .. }, Value::Int(number)) => number.to_string(),
         (SqlType::Int { .. }, Value::UInt(number)) => number.to_string(),
-        // MariaDB takes the literal -0e0 for zero, and rounds this one to minus zero.
+        // MariaDB reads the literal -0e0 as zero, but rounds this one to negative zero.
         (SqlType::Float, Value::Float(number)) if number.to_bits() == 1 << 31 => {
             "-1e-300".to_owned()
         }
@@ -117,7 +116,7 @@ pub(super) fn written(column: &ColumnDefinition, value: &Value) -> Result<String
             number.to_string()
         }
         (SqlType::Enum, Value::Enum(number)) => number.to_string(),
-        // Text of four digits: the number 0 is 0000 and the text '0' is 2000.
+        // Use a 4-digit string: the number 0 means 0000, but the string '0' means 2000.
         (SqlType::Year, Value::Year(year)) => format!("'{year:04}'"),
         (SqlType::Date, Value::Date(date)) => format!("'{date}'"),
         (SqlType::Time { .. }, Value::Time(time)) => format!("'{time}'"),
@@ -148,7 +147,7 @@ pub(super) fn written(column: &ColumnDefinition, value: &Value) -> Result<String
     })
 }
 
-/// The value for people, as [`read`] has the server show it.
+/// Formats the value for display, matching what the server returns for [`read`].
 pub(super) fn readable(column: &ColumnDefinition, value: &Value) -> String {
     match (&column.kind, value) {
         (SqlType::Text { .. }, Value::Bytes(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
@@ -169,7 +168,7 @@ pub(super) fn readable(column: &ColumnDefinition, value: &Value) -> String {
     }
 }
 
-/// An expression that reads the column in a form for people.
+/// Builds an expression that selects the column in human-readable form.
 pub(super) fn read(column: &ColumnDefinition) -> String {
     let name = literal::name(&column.name);
     match column.kind {
@@ -197,8 +196,8 @@ fn as_number(name: &str, number: u64) -> String {
     format!("CAST({name} AS UNSIGNED) <=> {number}")
 }
 
-/// Zero and minus zero are equal, but not the same, and print alike in columns with decimals. The angle
-/// of a point just above or below the axis tells them apart.
+/// Builds an exact predicate for a float. Zero and negative zero compare equal, and print the same
+/// in columns with fixed decimals, so the sign of `ATAN2(x, -1)` distinguishes them.
 fn is_double(name: &str, number: f64) -> String {
     let equal = format!("{name} <=> {}", literal::double(number));
     if number != 0.0 {

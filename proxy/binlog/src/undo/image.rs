@@ -1,4 +1,4 @@
-//! Row images as a table's definition sees them, for those who write the rows somewhere else.
+//! Maps row images to a table definition, for callers that apply the rows to another table.
 
 use crate::rows::Row;
 use crate::table_map::TableMap;
@@ -7,23 +7,23 @@ use crate::value::Value;
 use super::definition::{ColumnDefinition, Generated, TableDefinition};
 use super::{UndoError, expression, plan};
 
-/// Where the columns of a definition are in the images of one table map.
+/// The index of each definition column in the row images of one table map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Places(Vec<Option<usize>>);
 
 impl Places {
-    /// Finds each column that is not computed when read.
+    /// Locates every column except virtual generated ones.
     ///
     /// # Errors
-    /// The definition is not the one that the rows were logged with.
+    /// The definition differs from the one in effect when the rows were logged.
     pub fn find(definition: &TableDefinition, map: &TableMap) -> Result<Self, UndoError> {
         plan::places(definition, map).map(Self)
     }
 
-    /// The value of each column of the definition; those computed when read are NULL.
+    /// Returns one value per definition column. Virtual generated columns are NULL.
     ///
     /// # Errors
-    /// The image lacks a column, or a value is not of its column's type.
+    /// The image lacks a column, or a value does not match its column's type.
     pub fn values(&self, definition: &TableDefinition, row: &Row) -> Result<Vec<Value>, UndoError> {
         let columns = definition.columns.iter().zip(&self.0);
         columns.map(|(column, place)| value(definition, column, *place, row)).collect()
@@ -47,11 +47,11 @@ fn value(
     expression::normal(value, &column.kind).map_err(|_| unfit(definition, column))
 }
 
-/// The value as SQL that gives it again, exact to the byte, in a session with the [`super::SESSION`]
-/// settings; beside the column it also finds it.
+/// Formats a value as byte-exact SQL for a session with the [`super::SESSION`] settings. Comparing
+/// the column with the result also matches the value.
 ///
 /// # Errors
-/// No SQL gives this value.
+/// The value cannot be expressed in SQL.
 pub fn written(
     definition: &TableDefinition,
     column: &ColumnDefinition,

@@ -1,4 +1,4 @@
-//! One change to one undo statement.
+//! Translates one row change into its undo statement.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -13,21 +13,21 @@ use crate::table_map::TableMap;
 use crate::transaction::RowChange;
 use crate::value::Value;
 
-/// Columns that the servers hide from everyone, and that computed keys need.
+/// Name prefixes of the hidden columns that servers add for hash and functional indexes.
 const HIDDEN_PREFIXES: [&str; 2] = ["DB_ROW_HASH_", "!hidden!"];
 
-/// The tables of a transaction, each matched with its definition once.
+/// A cache that matches each table map of a transaction with its definition once.
 pub(super) struct Tables<'a, 'f> {
     definition: &'f dyn Fn(&str, &str) -> Option<&'a TableDefinition>,
     known: HashMap<*const TableMap, Rc<Matched<'a>>>,
 }
 
-/// A definition with the place of each of its columns in the row images.
+/// A table definition, with the index of each of its columns in the row images.
 pub(super) struct Matched<'a> {
     definition: &'a TableDefinition,
-    /// `None` for columns that are not looked at: computed when read.
+    /// `None` for virtual generated columns, which are ignored.
     places: Vec<Option<usize>>,
-    /// Keeps the map's address its own.
+    /// Keeps the table map alive, because its address is the cache key.
     _map: Arc<TableMap>,
 }
 
@@ -50,7 +50,7 @@ impl<'a, 'f> Tables<'a, 'f> {
     }
 }
 
-/// Finds each column of the definition in the map: by name, or by place where names are not logged.
+/// Locates each definition column in the table map, by name if logged, otherwise by position.
 pub(super) fn places(
     definition: &TableDefinition,
     map: &TableMap,
@@ -66,7 +66,7 @@ pub(super) fn places(
     }
     if !named && map.columns.len() != definition.columns.len() {
         let (was, is) = (map.columns.len(), definition.columns.len());
-        return Err(altered(format!("it had {was} columns and has {is}")));
+        return Err(altered(format!("the column count changed from {was} to {is}")));
     }
     let mut places = Vec::with_capacity(definition.columns.len());
     for (place, column) in definition.columns.iter().enumerate() {
@@ -75,19 +75,19 @@ pub(super) fn places(
             places.push(None);
             continue;
         }
-        let found = found.ok_or_else(|| altered(format!("column {} is new", column.name)))?;
+        let found = found.ok_or_else(|| altered(format!("column {} was added", column.name)))?;
         if !map.columns.get(found).is_some_and(|logged| column.kind.fits(logged.kind)) {
-            return Err(altered(format!("column {} has another type", column.name)));
+            return Err(altered(format!("column {} changed type", column.name)));
         }
         places.push(Some(found));
     }
     match logged.keys().min().filter(|_| named) {
-        Some(gone) => Err(altered(format!("column {gone} is gone"))),
+        Some(gone) => Err(altered(format!("column {gone} was dropped"))),
         None => Ok(places),
     }
 }
 
-/// A row of the columns that are looked at, as the definition sees their values.
+/// A row's non-virtual columns with their normalized values.
 type Known<'a> = Vec<(&'a ColumnDefinition, Value)>;
 
 impl<'a> Matched<'a> {
@@ -107,7 +107,7 @@ impl<'a> Matched<'a> {
             }
             ChangeKind::Update => {
                 let before = self.known(change.before.as_ref(), None)?;
-                // An image that has only what changed is completed by the one before it.
+                // Columns missing from the after image are taken from the before image.
                 let after = self.known(change.after.as_ref(), change.before.as_ref())?;
                 if same(&before, &after) {
                     return Ok(None);
@@ -158,7 +158,7 @@ impl<'a> Matched<'a> {
         Ok(format!("INSERT INTO {} ({names}) VALUES ({values})", self.table()))
     }
 
-    /// Sets what differs, and what the server would otherwise set by itself.
+    /// Builds an UPDATE that restores the changed columns and any `ON UPDATE` columns.
     fn update(&self, before: &Known<'a>, after: &Known<'a>) -> Result<String, UndoError> {
         let mut sets = Vec::new();
         for ((column, old), (_, new)) in before.iter().zip(after) {
@@ -168,7 +168,7 @@ impl<'a> Matched<'a> {
             }
         }
         if sets.is_empty() {
-            let difference = "computed columns differ while all others are equal".to_owned();
+            let difference = "only generated columns differ between the row images".to_owned();
             return Err(UndoError::Altered { table: self.definition.full_name(), difference });
         }
         let (sets, condition) = (sets.join(", "), self.condition(after)?);
@@ -223,7 +223,7 @@ impl<'a> Matched<'a> {
         })
     }
 
-    /// A condition for whatever row has the primary key of this one.
+    /// Builds a predicate that matches on the primary key only.
     fn key(&self, row: &Known<'a>) -> Result<String, UndoError> {
         let mut conditions = Vec::with_capacity(self.definition.primary_key.len());
         for name in &self.definition.primary_key {
@@ -244,11 +244,11 @@ impl<'a> Matched<'a> {
     ) -> Result<&'r (&'a ColumnDefinition, Value), UndoError> {
         row.iter().find(|(column, _)| column.name == name).ok_or_else(|| UndoError::Altered {
             table: self.definition.full_name(),
-            difference: format!("the key's column {name} is not in its rows"),
+            difference: format!("primary key column {name} is missing from the row images"),
         })
     }
 
-    /// The primary key's columns first, in a form that its index can be searched by.
+    /// Builds a predicate that matches the whole row, led by index-friendly primary key terms.
     fn condition(&self, row: &Known<'a>) -> Result<String, UndoError> {
         let mut conditions = Vec::with_capacity(row.len() + self.definition.primary_key.len());
         for name in &self.definition.primary_key {
@@ -272,7 +272,7 @@ impl<'a> Matched<'a> {
             Unfit::Json => UndoError::Value { table, column: column.name.clone() },
             Unfit::Type => UndoError::Altered {
                 table,
-                difference: format!("column {} has another type", column.name),
+                difference: format!("column {} changed type", column.name),
             },
         }
     }

@@ -1,65 +1,65 @@
-//! A column's type as `information_schema` names it, and whether the binlog's description fits it.
+//! Column types from `information_schema`, and their compatibility with binlog column types.
 
 use crate::column::ColumnType;
 
-/// A type, as far as it matters for comparing and writing values.
+/// A column type, with only the detail needed to compare and write values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SqlType {
     /// An integer of 1, 2, 3, 4 or 8 bytes.
     Int {
-        /// Bytes of a value.
+        /// Storage size in bytes.
         bytes: u8,
-        /// Whether it is unsigned.
+        /// Whether the column is `UNSIGNED`.
         unsigned: bool,
     },
-    /// Single precision.
+    /// `FLOAT`.
     Float,
-    /// Double precision.
+    /// `DOUBLE`.
     Double,
-    /// A decimal.
+    /// `DECIMAL`.
     Decimal,
-    /// Bits.
+    /// `BIT(n)`.
     Bit,
-    /// A year.
+    /// `YEAR`.
     Year,
-    /// A date.
+    /// `DATE`.
     Date,
-    /// A span of time.
+    /// `TIME`.
     Time {
-        /// Digits of the fraction.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
-    /// A date and time without zone.
+    /// `DATETIME`.
     DateTime {
-        /// Digits of the fraction.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
-    /// A moment.
+    /// `TIMESTAMP`.
     Timestamp {
-        /// Digits of the fraction.
+        /// Fractional seconds precision, 0 to 6.
         digits: u8,
     },
-    /// A text.
+    /// `CHAR`, `VARCHAR` and the `TEXT` types.
     Text {
-        /// Its character set.
+        /// The character set name.
         charset: String,
     },
     /// `BINARY(n)`.
     Binary {
-        /// Bytes of a value.
+        /// The length in bytes.
         length: usize,
     },
-    /// Binary strings of varying length.
+    /// `VARBINARY` and the `BLOB` types.
     Bytes,
-    /// One of a list.
+    /// `ENUM`.
     Enum,
-    /// Some of a list.
+    /// `SET`.
     Set,
     /// MySQL's binary JSON.
     Json,
-    /// A geometry of any kind.
+    /// Any spatial type.
     Geometry,
-    /// A vector.
+    /// `VECTOR`.
     Vector,
     /// MariaDB's UUID.
     Uuid,
@@ -70,7 +70,7 @@ pub enum SqlType {
 }
 
 impl SqlType {
-    /// From the columns of `information_schema.COLUMNS`; `None` for a type that is not known.
+    /// Parses the type fields of `information_schema.COLUMNS`; `None` for an unsupported type.
     pub fn from_text(
         data_type: &str,
         column_type: &str,
@@ -112,7 +112,7 @@ impl SqlType {
             "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
             | "multipolygon" | "geometrycollection" | "geomcollection" => Self::Geometry,
             "vector" => Self::Vector,
-            // An older form of it has another storage order and another name here.
+            // The older UUID format has a different byte order and a different COLUMN_TYPE.
             "uuid" if words == "uuid" => Self::Uuid,
             "inet4" => Self::Inet4,
             "inet6" => Self::Inet6,
@@ -120,7 +120,7 @@ impl SqlType {
         })
     }
 
-    /// Whether a table map's column can be of this type. If not, the table was altered in between.
+    /// Whether the `logged` type is compatible. If not, the table was altered after logging.
     pub(crate) fn fits(&self, logged: ColumnType) -> bool {
         use ColumnType as C;
         match (self, logged) {
@@ -128,7 +128,7 @@ impl SqlType {
             (Self::Time { digits }, C::Time { digits: logged })
             | (Self::DateTime { digits }, C::DateTime { digits: logged })
             | (Self::Timestamp { digits }, C::Timestamp { digits: logged }) => *digits == logged,
-            // The old forms with fraction cannot be told from those without.
+            // In the old formats, the table map does not show whether there are fractional seconds.
             (Self::Time { digits }, C::OldTime)
             | (Self::DateTime { digits }, C::OldDateTime)
             | (Self::Timestamp { digits }, C::OldTimestamp) => *digits == 0,

@@ -1,4 +1,4 @@
-//! Plans over changes made by hand.
+//! Tests of undo plans on synthetic row changes.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ fn undoes_in_reverse_and_checks_each_column() {
             "UPDATE `d`.`t` SET `id` = 1, `name` = _utf8mb4 x'61', `at` = '1970-01-01 00:01:00' \
              WHERE `id` <=> 2 AND CAST(`name` AS BINARY) <=> _binary x'62' \
              AND CAST(`at` AS CHAR) <=> '1970-01-01 00:01:00'",
-            // The sign is the definition's: -1 was logged for an unsigned column.
+            // The definition decides signedness: -1 was logged for an unsigned column.
             "DELETE FROM `d`.`t` WHERE `id` <=> 4294967295 \
              AND CAST(`name` AS BINARY) <=> _binary x'61' \
              AND CAST(`at` AS CHAR) <=> '1970-01-01 00:01:00'",
@@ -121,12 +121,12 @@ fn an_altered_table_is_refused() {
         alter(&mut definition);
         planned(&insert, &definition).expect_err("refused").to_string()
     };
-    assert!(refused(|t| drop(t.columns.remove(1))).contains("name is gone"));
-    assert!(refused(|t| t.columns[1].name = "other".to_owned()).contains("other is new"));
-    assert!(refused(|t| t.columns[1].kind = SqlType::Date).contains("another type"));
+    assert!(refused(|t| drop(t.columns.remove(1))).contains("name was dropped"));
+    assert!(refused(|t| t.columns[1].name = "other".to_owned()).contains("other was added"));
+    assert!(refused(|t| t.columns[1].kind = SqlType::Date).contains("changed type"));
     assert!(
         refused(|t| t.columns[0].kind = SqlType::Int { bytes: 8, unsigned: false })
-            .contains("another type")
+            .contains("changed type")
     );
     assert!(refused(|t| t.primary_key.clear()).contains("no primary key"));
     let nowhere = plan(&insert, &|_, _| None, 1_000).expect_err("no definition");

@@ -1,5 +1,5 @@
-//! Values of MariaDB's `COMPRESSED` columns: a byte that tells the method, the length of the original
-//! as a big-endian number, and the compressed bytes.
+//! Values of MariaDB's `COMPRESSED` columns: a header byte with the method, the big-endian
+//! uncompressed length, and the compressed data.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::reader::Reader;
 
 const FIELD: &str = "compressed value";
 
-/// The original of a stored value. An empty one is stored as it is.
+/// Decompresses a stored value. Empty values are stored without a header.
 pub(super) fn original(stored: Bytes, length_max: usize) -> Result<Bytes, DecodeError> {
     if stored.is_empty() {
         return Ok(stored);

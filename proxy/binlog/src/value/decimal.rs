@@ -1,24 +1,24 @@
-//! Packed decimals: groups of nine digits in four bytes each, big endian, with shorter groups at both
-//! ends. The highest bit is the sign, inverted; negative numbers have all bits inverted.
+//! The binary `DECIMAL` format: big-endian groups of 9 digits in 4 bytes, with shorter groups at
+//! both ends. The highest bit is the inverted sign; negative numbers have all bits inverted.
 
 use std::fmt;
 
 use crate::error::DecodeError;
 use crate::reader::Reader;
 
-/// Bytes of a group by its digits.
+/// Size of a group in bytes, indexed by its number of digits.
 const GROUP_BYTES: [usize; 10] = [0, 1, 1, 2, 2, 3, 3, 4, 4, 4];
-/// Digits of a whole group.
+/// Number of digits in a full group.
 const GROUP_DIGITS: usize = 9;
 const FIELD: &str = "decimal";
 
-/// A decimal as the server prints it: a sign if negative, no leading zeros but one before the point,
-/// and all digits of its scale.
+/// A decimal formatted as the server does: a sign if negative, no leading zeros except a single 0
+/// before the point, and all digits of the scale.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Decimal(Box<str>);
 
 impl Decimal {
-    /// Its text.
+    /// Returns the decimal as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -52,7 +52,7 @@ impl Decimal {
     }
 }
 
-/// The digits of each group, whole part first. Never empty groups, and at least one.
+/// Returns the digit count of each group, integer part first. There is at least one; none is empty.
 fn groups(whole: usize, scale: usize) -> Vec<usize> {
     let mut groups = Vec::with_capacity(10);
     groups.push(whole % GROUP_DIGITS);

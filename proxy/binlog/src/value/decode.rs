@@ -1,4 +1,4 @@
-//! One value from a row image.
+//! Decodes one column value from a row image.
 
 use bytes::{Bytes, BytesMut};
 
@@ -8,7 +8,7 @@ use crate::error::DecodeError;
 use crate::reader::Reader;
 use crate::table_map::{BINARY, Column};
 
-/// Reads a value that is not NULL.
+/// Reads a non-NULL value.
 pub(crate) fn decode(reader: &mut Reader, column: &Column) -> Result<Value, DecodeError> {
     Ok(match column.kind {
         ColumnType::Int { bytes } => integer(reader, bytes, column.unsigned)?,
@@ -31,11 +31,11 @@ pub(crate) fn decode(reader: &mut Reader, column: &Column) -> Result<Value, Deco
         ColumnType::Timestamp { digits } => Value::Timestamp(Timestamp::decode(reader, digits)?),
         ColumnType::Char { bytes } => Value::Bytes(character(reader, bytes, column.charset)?),
         ColumnType::VarChar { bytes, compressed } => {
-            let length = reader.uint(if bytes < 256 { 1 } else { 2 }, "string's length")?;
+            let length = reader.uint(if bytes < 256 { 1 } else { 2 }, "string length")?;
             text(reader, length, compressed, usize::from(bytes))?
         }
         ColumnType::Blob { length_bytes, compressed } => {
-            let length = reader.uint(usize::from(length_bytes), "string's length")?;
+            let length = reader.uint(usize::from(length_bytes), "string length")?;
             let length_max = (1usize << (8 * u32::from(length_bytes))) - 1;
             text(reader, length, compressed, length_max)?
         }
@@ -65,18 +65,18 @@ fn bit(reader: &mut Reader, bits: u8) -> Result<Value, DecodeError> {
     Ok(Value::Bit(value))
 }
 
-/// CHAR without the spaces, or BINARY without the zeros, that fill it up; the latter are put back
-/// when the column is known to be binary.
+/// Reads a CHAR or BINARY value, which is logged without its padding. The zero padding is restored
+/// if the column is known to be binary.
 fn character(reader: &mut Reader, bytes: u16, charset: Option<u32>) -> Result<Bytes, DecodeError> {
-    let length = reader.uint(if bytes < 256 { 1 } else { 2 }, "string's length")?;
+    let length = reader.uint(if bytes < 256 { 1 } else { 2 }, "string length")?;
     let stored = reader.bytes_of(length, "string")?;
     if stored.len() > usize::from(bytes) {
-        return Err(DecodeError::Invalid { field: "string's length" });
+        return Err(DecodeError::Invalid { field: "string length" });
     }
     Ok(if charset == Some(BINARY) { padded(&stored, usize::from(bytes)) } else { stored })
 }
 
-/// A BINARY(n) with the zeros at its end that the servers do not log.
+/// Restores the trailing zero bytes of a `BINARY(n)` value, which the server does not log.
 pub(crate) fn padded(stored: &Bytes, length: usize) -> Bytes {
     if stored.len() >= length {
         return stored.clone();
@@ -98,7 +98,7 @@ fn text(
 }
 
 fn blob(reader: &mut Reader, length_bytes: u8) -> Result<Bytes, DecodeError> {
-    let length = reader.uint(usize::from(length_bytes), "value's length")?;
+    let length = reader.uint(usize::from(length_bytes), "value length")?;
     reader.bytes_of(length, "value")
 }
 

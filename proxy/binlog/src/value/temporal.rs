@@ -1,10 +1,10 @@
-//! Dates, spans and moments as row images hold them, and their texts as the servers print them.
+//! Temporal values: their row image encodings, and the server's text format.
 
 use crate::{error::DecodeError, reader::Reader};
 use jiff::tz::Offset;
 use std::fmt;
 
-/// A calendar day. Zeros in any part are values of their own (`0000-00-00`, `2026-00-00`).
+/// A `DATE`. Any part may be zero (`0000-00-00`, `2026-00-00`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Date {
     /// 0 to 9999.
@@ -15,10 +15,10 @@ pub struct Date {
     pub day: u8,
 }
 
-/// A span of time.
+/// A `TIME`: a signed duration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Time {
-    /// Whether it is below zero.
+    /// Whether the duration is negative.
     pub negative: bool,
     /// 0 to 838.
     pub hours: u16,
@@ -26,16 +26,16 @@ pub struct Time {
     pub minutes: u8,
     /// 0 to 59.
     pub seconds: u8,
-    /// Millionths of a second.
+    /// Microseconds, 0 to 999,999.
     pub micros: u32,
-    /// Digits of the fraction that the column keeps.
+    /// The column's fractional seconds precision, 0 to 6.
     pub digits: u8,
 }
 
-/// A date and time without zone.
+/// A `DATETIME`, which has no time zone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DateTime {
-    /// The day.
+    /// The date part.
     pub date: Date,
     /// 0 to 23.
     pub hour: u8,
@@ -43,31 +43,31 @@ pub struct DateTime {
     pub minute: u8,
     /// 0 to 59.
     pub second: u8,
-    /// Millionths of a second.
+    /// Microseconds, 0 to 999,999.
     pub micros: u32,
-    /// Digits of the fraction that the column keeps.
+    /// The column's fractional seconds precision, 0 to 6.
     pub digits: u8,
 }
 
-/// A moment. All zeros is the servers' `0000-00-00 00:00:00`.
+/// A `TIMESTAMP`. Zero represents `0000-00-00 00:00:00`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Timestamp {
-    /// Seconds since 1970, UTC.
+    /// Seconds since the Unix epoch.
     pub seconds: u32,
-    /// Millionths of a second.
+    /// Microseconds, 0 to 999,999.
     pub micros: u32,
-    /// Digits of the fraction that the column keeps.
+    /// The column's fractional seconds precision, 0 to 6.
     pub digits: u8,
 }
 
-/// Bytes of a fraction with this many digits.
+/// Storage size in bytes of fractional seconds with precision `digits`.
 fn fraction_bytes(digits: u8) -> usize {
     usize::from(digits.div_ceil(2))
 }
 
-/// Reads a fraction of a value that is not negative, in millionths.
+/// Reads the fractional seconds of a non-negative value, in microseconds.
 fn fraction(reader: &mut Reader, digits: u8) -> Result<u32, DecodeError> {
-    let field = "fraction of a second";
+    let field = "fractional seconds";
     let bytes = fraction_bytes(digits);
     let scale = [1_000_000, 10_000, 100, 1][bytes.min(3)];
     let micros = reader.uint_be(bytes, field)?.saturating_mul(scale);
@@ -90,7 +90,7 @@ impl Date {
         Ok(Self { year: year as u16, month: month as u8, day: day as u8 })
     }
 
-    /// The day that many days after 1970-01-01.
+    /// Converts days since 1970-01-01 to a date.
     fn from_days(days: u32) -> Self {
         let at = jiff::Timestamp::from_second(i64::from(days) * 86_400).unwrap_or_default();
         let date = Offset::UTC.to_datetime(at);
@@ -99,8 +99,8 @@ impl Date {
 }
 
 impl Time {
-    /// The form with fraction. Negative values are the whole packed number's complement, so their
-    /// fraction counts down.
+    /// Decodes the `TIME2` format. A negative value is the complement of the whole packed number,
+    /// so its fraction counts down.
     pub(crate) fn decode(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
         let field = "time";
         let bytes = fraction_bytes(digits);
@@ -124,7 +124,7 @@ impl Time {
         })
     }
 
-    /// The old form: a signed number whose decimal digits are `HHHMMSS`.
+    /// Decodes the pre-5.6 format: a signed integer whose decimal digits are `HHHMMSS`.
     pub(crate) fn decode_old(reader: &mut Reader) -> Result<Self, DecodeError> {
         let field = "time";
         let bits = reader.uint(3, field)? as u32;
@@ -147,9 +147,9 @@ impl Time {
 
 impl DateTime {
     pub(crate) fn decode(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
-        let field = "date and time";
+        let field = "datetime";
         let packed = reader.uint_be(5, field)?;
-        // Values below zero are reserved.
+        // Negative values are reserved.
         let packed = packed.checked_sub(0x80_0000_0000).ok_or(DecodeError::Invalid { field })?;
         let (days, time) = (packed >> 17, packed & 0x1_ffff);
         let months = days >> 5;
@@ -158,9 +158,9 @@ impl DateTime {
         Self::from_parts(date, time >> 12, time >> 6 & 63, time & 63, micros, digits)
     }
 
-    /// The old form: a number whose decimal digits are `YYYYMMDDhhmmss`.
+    /// Decodes the pre-5.6 format: an integer whose decimal digits are `YYYYMMDDhhmmss`.
     pub(crate) fn decode_old(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let number = reader.u64("date and time")?;
+        let number = reader.u64("datetime")?;
         let (days, time) = (number / 1_000_000, number % 1_000_000);
         let date = Date::from_parts(days / 10_000, days / 100 % 100, days % 100)?;
         Self::from_parts(date, time / 10_000, time / 100 % 100, time % 100, 0, 0)
@@ -175,7 +175,7 @@ impl DateTime {
         digits: u8,
     ) -> Result<Self, DecodeError> {
         if hour > 23 || minute > 59 || second > 59 {
-            return Err(DecodeError::Invalid { field: "date and time" });
+            return Err(DecodeError::Invalid { field: "datetime" });
         }
         let (hour, minute, second) = (hour as u8, minute as u8, second as u8);
         Ok(Self { date, hour, minute, second, micros, digits })
@@ -192,7 +192,7 @@ impl Timestamp {
         Ok(Self { seconds: reader.u32("timestamp")?, ..Self::default() })
     }
 
-    /// The date and time in UTC.
+    /// Converts the timestamp to a date and time in UTC.
     pub fn utc(self) -> DateTime {
         let Self { seconds, micros, digits } = self;
         if seconds == 0 && micros == 0 {
@@ -231,7 +231,7 @@ impl fmt::Display for DateTime {
     }
 }
 
-/// In UTC.
+/// Formats the timestamp in UTC.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.utc().fmt(f)

@@ -1,6 +1,6 @@
-//! Merged shards are one table: rows are made, spread over shards, prepared as the shards
-//! would (sorted, or grouped), merged in any order of arrival, and compared with the same
-//! work done on one table by native types. In both protocols.
+//! Tests that merging shards is equivalent to querying one table. Rows are generated, distributed,
+//! sorted or grouped as shards would, and merged in any arrival order. The result is compared with
+//! the same operation on native types, in both protocols.
 
 use crate::{test_rows::*, *};
 use bytes::Bytes;
@@ -67,7 +67,7 @@ fn formats() -> impl Strategy<Value = RowFormat> {
     prop::sample::select(vec![RowFormat::Text, RowFormat::Binary])
 }
 
-/// Column 0 is the value with its weight and pad hidden behind the visible columns.
+/// Column 0 is the value; its weight and pad are hidden columns.
 fn sort_column() -> SortColumn {
     SortColumn {
         value: ColumnRef::Visible(0),
@@ -138,7 +138,7 @@ proptest! {
         for (row, wanted) in merged.iter().zip(wanted) {
             let texts = texts(&definitions[..2], format, row);
             let number: usize = texts[1].clone().unwrap().parse().unwrap();
-            // The same place in the order, and the row is the one of its number.
+            // The row sorts at the expected position and has the value that its number had.
             prop_assert_eq!(order(&rows[number].0, wanted), Ordering::Equal);
             let text = rows[number].0.text().map(|text| String::from_utf8(text).unwrap());
             prop_assert_eq!(&texts[0], &text);
@@ -178,8 +178,8 @@ proptest! {
     }
 }
 
-/// A row of the table that is grouped: key, integer, decimal, double (a whole number, so
-/// that sums do not depend on their order).
+/// A row of the grouped table: key, integer, decimal and double. The double is integral, so that
+/// sums do not depend on row order.
 type Fact = (Cell, Option<i64>, Option<i128>, Option<i32>);
 
 /// Visible: key, COUNT, SUM(decimal), AVG(decimal), MIN, MAX, SUM(double), AVG(double).
@@ -206,7 +206,7 @@ fn grouped_table() -> Vec<ColumnDefinition> {
     ]
 }
 
-/// What a server answers for one group.
+/// Returns the row that a server would return for one group.
 fn aggregate(facts: &[&Fact]) -> Vec<Cell> {
     let integers: Vec<i64> = facts.iter().filter_map(|fact| fact.1).collect();
     let decimals: Vec<i128> = facts.iter().filter_map(|fact| fact.2).collect();
@@ -411,7 +411,7 @@ fn without_group_by_an_empty_shard_gives_way() {
     assert_eq!(merged, [row(Cell::Text("x".into()), 3)]);
 }
 
-/// A shard's groups of `(g, x)` with their counts and sums, which are cut by `x`.
+/// A plan with DISTINCT aggregates of `x`, over partial groups that the shards split by `(g, x)`.
 fn cut_plan(one_row: bool) -> Merge {
     let plain = |value| SortColumn { value, weight: None, pad: None };
     let x = plain(ColumnRef::Hidden(0));

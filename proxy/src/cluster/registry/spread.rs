@@ -1,6 +1,6 @@
-//! The open transactions that are on two or more shards, as others see them: SHOW TRANSACTIONS,
-//! and the search for deadlocks. A session writes here from its second shard on, and never for
-//! a transaction on one.
+//! The registry of open multi-shard transactions, used by SHOW TRANSACTIONS and deadlock detection.
+//! A session registers its transaction when it reaches a second shard; single-shard transactions
+//! never appear here.
 
 use super::{Activity, Registration, Registry, SessionEntry};
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// All such transactions of a proxy.
+/// All multi-shard transactions of a proxy.
 #[derive(Debug, Default)]
 pub(super) struct Spreads {
     by_session: Mutex<BTreeMap<u32, Spread>>,
@@ -42,7 +42,7 @@ impl Spreads {
 }
 
 impl Registration {
-    /// The session's transaction is on these connections now.
+    /// Registers the session's multi-shard transaction, or updates its connections.
     pub fn spread(&self, places: Places, begun: Instant, statements: u32) {
         let spreads = &self.registry.spreads;
         let mut by_session = spreads.by_session.lock();
@@ -57,21 +57,21 @@ impl Registration {
         spreads.appeared.notify_one();
     }
 
-    /// So many statements have been begun in it.
+    /// Updates the number of statements started in the transaction.
     pub fn spread_statements(&self, statements: u32) {
         if let Some(spread) = self.registry.spreads.by_session.lock().get_mut(&self.id) {
             spread.statements = statements;
         }
     }
 
-    /// Its COMMIT is under way.
+    /// Marks the transaction as committing.
     pub fn spread_prepares(&self, xid: Option<Xid>) {
         if let Some(spread) = self.registry.spreads.by_session.lock().get_mut(&self.id) {
             spread.phase = Phase::Preparing(xid);
         }
     }
 
-    /// It is over.
+    /// Unregisters the transaction.
     pub fn spread_ends(&self) {
         self.registry.spreads.remove(self.id);
     }
@@ -102,7 +102,7 @@ impl OpenTransactions for Registry {
         let by_session = self.spreads.by_session.lock();
         let found = by_session.values().find(|spread| spread.number == number);
         let Some(spread) = found.filter(|spread| spread.phase == Phase::Open) else { return false };
-        // The session cannot come to its next statement meanwhile.
+        // Holding this lock keeps the session from starting its next statement.
         let activity = spread.session.activity.lock();
         let waits = self.wait_of(&activity).is_some_and(|now| now.number == wait);
         if waits {

@@ -1,5 +1,5 @@
-//! Compares what a schema change has made on the servers with what its dry run predicted, before
-//! the catalog records it.
+//! Compares the result of a schema change on the servers with its dry run's prediction, before the
+//! catalog records it.
 
 use super::shards;
 use crate::cluster::{
@@ -13,8 +13,8 @@ use shardline_model::{
 };
 use shardline_txn_driver::control::ControlError;
 
-/// Returns the changes that make the catalog agree with the servers. If it refuses one, such as a
-/// shard key of another type, the schema change is rolled back.
+/// Returns the changes that make the catalog match the servers. If the catalog rejects one, such as
+/// a changed shard key type, the schema change is rolled back.
 pub(super) async fn corrections(
     shared: &Shared,
     change: &SchemaChange,
@@ -24,7 +24,7 @@ pub(super) async fn corrections(
     let Some(shard) = shards::open_shards(&catalog).first().copied() else { return Ok(Vec::new()) };
     let mut corrections = Vec::new();
     for name in shards::databases(change) {
-        // There is none after DROP DATABASE.
+        // There is no collation after DROP DATABASE.
         if let Some(collation) = shards::collation(control, shard, name).await? {
             corrections.push(Change::AlterDatabase { name: name.to_owned(), collation });
         }
@@ -51,7 +51,7 @@ pub(super) async fn corrections(
         let mut trial = catalog.clone();
         let applies =
             change.work.changes.iter().chain([&correction]).all(|one| trial.apply(one).is_ok());
-        // Without a way back, a refusal would leave the change unfinished for ever.
+        // Without an undo statement, a rejection would leave the change unfinished forever.
         if change.work.back.is_some() || applies {
             corrections.push(correction);
         }
@@ -75,7 +75,7 @@ fn as_replacement(change: &Change) -> Option<Change> {
     }
 }
 
-/// What routing depends on.
+/// Returns the column attributes that routing depends on.
 fn shape(column: &Column) -> (&str, &str, Option<&str>, bool) {
     (&column.name, &column.column_type, column.collation.as_deref(), column.nullable)
 }

@@ -1,8 +1,8 @@
-//! One schema change from its first look to its end. Each step is in the catalog before it is made, and is made
-//! only by whoever drives it under a lease that lasts.
+//! Drives one schema change to completion. Each step is recorded in the catalog before it runs, and
+//! only the owning proxy runs it, under a valid lease.
 //!
-//! Open transactions are waited for by the servers' own locks: when all shards have locked the tables at one time no
-//! transaction anywhere has used them, and since new statements wait none will. Then the locks go, and the shards change.
+//! Table locks wait out open transactions. Once all shards hold the locks at the same time, no
+//! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{
     Ended, compare, fill, relocate,
@@ -29,45 +29,45 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long proxies may take to follow one step.
+/// Timeout for all proxies to acknowledge one step.
 const FOLLOW_MAX: Duration = Duration::from_secs(1);
-/// Between two looks at them.
+/// Interval between checks for acknowledgments.
 const LOOK_PAUSE: Duration = Duration::from_millis(2);
-/// Between attempts.
+/// Backoff between attempts.
 const ATTEMPTS: BackoffConfig = BackoffConfig { first_ms: 20, longest_ms: 1_000 };
-/// Refusals of one shard, after others have done it, until it is undone where they have.
+/// Attempts on a shard that rejects an irreversible change, before the job shows the error.
 const REFUSALS_MAX: u32 = 3;
 
-/// A schema change in the hands of this process.
+/// The driver of a schema change that this process owns.
 pub(super) struct Drive {
     shared: Arc<Shared>,
     id: MoveId,
     me: Incarnation,
-    /// Until when its session waits for transactions, and whether it has gone; None when it was taken over.
+    /// The requesting session's deadline and cancellation flag; `None` after a takeover.
     asker: Option<(Instant, Arc<JobControl>)>,
     attempts: Backoff,
-    /// Shards that have certainly gone this way.
+    /// Shards known to have applied or undone the change.
     done: BTreeMap<ShardId, Way>,
-    /// What the first of them had to say.
+    /// Warnings from the first shard.
     warnings: TextResult,
-    /// Why it is undone, or is not done yet.
+    /// Why the change is being rolled back or has not finished.
     error: Option<SqlError>,
     refusals: u32,
-    /// Whether some shard may have been touched.
+    /// Whether any shard may have been changed.
     touched: bool,
-    /// Whether rows were brought, or some of them.
+    /// Whether the backfill or row relocation has started.
     filled: bool,
-    /// No commit barrier is followed meanwhile.
+    /// While held, this proxy does not acknowledge commit barriers.
     at_rest: Option<tokio::sync::OwnedRwLockReadGuard<()>>,
 }
 
-/// What comes after a step.
+/// What the driver does after a step.
 enum Next {
-    /// Another look at the catalog.
+    /// Re-read the catalog.
     Look,
-    /// The same after a pause.
+    /// Re-read the catalog after a backoff.
     Pause,
-    /// It is over.
+    /// Stop: the change has ended.
     Over,
 }
 
@@ -93,13 +93,13 @@ impl Drive {
         }
     }
 
-    /// Until it is over, or somebody else's.
+    /// Runs until the change ends or another proxy owns it.
     pub(super) async fn run(mut self) -> Ended {
         loop {
             let Some(change) = self.mine() else { break };
             let next = match &change.stage {
                 SchemaStage::Waiting => self.wait(&change).await,
-                // It was left so: whoever locks goes on to the next stage at once.
+                // Left over from an interrupted attempt: a driver never rests in this stage.
                 SchemaStage::Locking => self.set(&change, SchemaStage::Waiting).await,
                 SchemaStage::Running { before, back } => self.shards(&change, before, *back).await,
             };
@@ -113,14 +113,15 @@ impl Drive {
             Some(error) => Err(error),
             None if self.shared.meta.catalog().schema_changes.contains_key(&self.id) => {
                 Err(SqlError::held_up(
-                    "its lease, which is lost: another proxy goes on with it (SHOW JOBS)",
+                    "the loss of this proxy's lease: another proxy continues the change (see \
+                     SHOW JOBS)",
                 ))
             }
             None => Ok(self.warnings),
         }
     }
 
-    /// The change, while it is this process's and its lease lasts.
+    /// Returns the change if this process still owns it under a valid lease.
     fn mine(&self) -> Option<Arc<SchemaChange>> {
         let serves = |lease: &Arc<shardline_meta_client::ProxyLease>| {
             lease.incarnation() == self.me && lease.valid()
@@ -130,7 +131,7 @@ impl Drive {
         (serving && found.owner == self.me).then_some(found)
     }
 
-    /// Nothing has been done: no transaction may use the tables, and proxies follow.
+    /// Before any shard changes, waits out transactions on the tables and syncs all proxies.
     async fn wait(&mut self, change: &SchemaChange) -> Next {
         if let Some(error) = self.given_up(change) {
             self.error.get_or_insert(error);
@@ -148,7 +149,7 @@ impl Drive {
         let (since, locks) = match locked {
             Ok((since, Ok(locks))) => (since, locks),
             Ok((_, Err(why))) | Err(why) => {
-                tracing::debug!(schema_change = %self.id, why, "the tables cannot be locked yet");
+                tracing::debug!(schema_change = %self.id, why, "cannot lock the tables yet");
                 self.at_rest = None;
                 self.back_to_waiting().await;
                 return Next::Pause;
@@ -156,7 +157,7 @@ impl Drive {
         };
         let running = self.begin_running(change, since, locks).await;
         if let Err(why) = running {
-            tracing::debug!(schema_change = %self.id, why, "the shards cannot begin yet");
+            tracing::debug!(schema_change = %self.id, why, "cannot start the schema change yet");
             self.at_rest = None;
             self.back_to_waiting().await;
             return Next::Pause;
@@ -164,7 +165,7 @@ impl Drive {
         Next::Look
     }
 
-    /// New statements wait, and all tables are locked at one time.
+    /// Holds new statements, then locks the tables on all shards at once.
     async fn lock(
         &mut self,
         change: &SchemaChange,
@@ -182,7 +183,7 @@ impl Drive {
         Locks::take(&self.shared.distributed.control, &catalog, tables).await
     }
 
-    /// The last step before the first shard. Until all proxies have followed it nothing is done.
+    /// Enters the `Running` stage. No shard changes until all proxies have acknowledged it.
     async fn begin_running(
         &mut self,
         change: &SchemaChange,
@@ -193,7 +194,7 @@ impl Drive {
         let looked = locks.look(&control, &change.objects).await;
         let begun = match looked {
             Ok(before) => match self.is_in_the_way(change, &before) {
-                Some(shard) => Err(format!("shard {shard} has something of its name")),
+                Some(shard) => Err(format!("shard {shard} already has an object with this name")),
                 None => {
                     let stage = SchemaStage::Running { before, back: false };
                     self.change(since, stage).await
@@ -210,7 +211,7 @@ impl Drive {
         followed
     }
 
-    /// A shard that has what is to be made.
+    /// Returns a shard on which the table to be created already exists.
     fn is_in_the_way(
         &mut self,
         change: &SchemaChange,
@@ -232,14 +233,14 @@ impl Drive {
         if let SchemaObject::Table(_, name) = &makes {
             self.error = Some(SqlError::table_exists(name).on_shard(
                 &self.shared.meta.catalog().shard_name(*shard),
-                "that server has a table of this name which Shardline did not create, and nothing \
-                 was changed; choose another name, or rename the table on that server",
+                "that server has a table with this name that Shardline did not create; nothing \
+                 was changed. Choose another name, or rename the table on that server",
             ));
         }
         Some(*shard)
     }
 
-    /// Why it is not waited for any more.
+    /// Returns the reason to stop waiting, if any.
     fn given_up(&self, change: &SchemaChange) -> Option<SqlError> {
         if let Some(error) = &self.error {
             return Some(error.clone());
@@ -255,7 +256,7 @@ impl Drive {
         }
     }
 
-    /// Every shard goes forward or back. None that was touched is left as it is.
+    /// Applies or undoes the change on every shard; none is left in a different state.
     async fn shards(
         &mut self,
         change: &SchemaChange,
@@ -266,7 +267,7 @@ impl Drive {
         if self.at_rest.is_none() {
             self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
         }
-        // Whoever drove it before may not have waited for that.
+        // The previous driver may not have waited for the acknowledgments.
         if self.asker.is_none() && self.followed(change.since).await.is_err() {
             return Next::Pause;
         }
@@ -286,17 +287,17 @@ impl Drive {
                 self.end(change, end).await
             }
             Err((shard, ShardFailure::Lost(reason))) => {
-                tracing::warn!(schema_change = %self.id, %shard, reason, "a shard is tried again");
+                tracing::warn!(schema_change = %self.id, %shard, reason, "shard unavailable; retrying");
                 Next::Pause
             }
             Err((shard, ShardFailure::Told(error))) => {
-                tracing::warn!(schema_change = %self.id, %shard, %error, "a shard has refused it");
+                tracing::warn!(schema_change = %self.id, %shard, %error, "shard rejected the change");
                 self.refused(change, (shard, error), (before, back)).await
             }
         }
     }
 
-    /// What follows on the shards that have done it.
+    /// Runs the follow-up work: extra statements, then row relocation or a backfill.
     async fn behind_it(
         &mut self,
         change: &SchemaChange,
@@ -310,12 +311,12 @@ impl Drive {
         }
         if let [correction @ Change::CorrectCollations(..)] = change.work.changes.as_slice() {
             let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
-            // No shard has changed unless rows have begun to move, and then nothing is refused.
+            // No shard has changed until rows start to move, and after that nothing is rejected.
             self.done.clear();
             return relocate::run(&self.shared, correction, again).await;
         }
         let Some(rows) = &change.work.fill else { return Ok(()) };
-        // The schemas are the same by now, and it may take long.
+        // All shards have the same schema again, and the backfill may take long.
         self.at_rest = None;
         let again = std::mem::replace(&mut self.filled, true) || self.asker.is_none();
         let wanted = || self.given_up_by_hand(change).is_none();
@@ -323,7 +324,7 @@ impl Drive {
         fill::fill(fill::Asked { shared, work, shards, again, wanted: &wanted }, rows).await
     }
 
-    /// Whether its session or a person does not want it any more.
+    /// Returns an error if the session or an operator has cancelled the change.
     fn given_up_by_hand(&self, change: &SchemaChange) -> Option<SqlError> {
         let catalog = self.shared.meta.catalog();
         let cancelled =
@@ -332,7 +333,7 @@ impl Drive {
         (gone || cancelled).then(SqlError::interrupted)
     }
 
-    /// A shard has refused it: undone where it was done, if that is possible.
+    /// Handles a shard's rejection, undoing the change on the other shards if possible.
     async fn refused(
         &mut self,
         change: &SchemaChange,
@@ -354,8 +355,8 @@ impl Drive {
         let name = self.shared.meta.catalog().shard_name(shard);
         let error = match (others, &change.work.back) {
             (false, _) => error,
-            (true, Some(_)) => error.on_shard(&name, "undone on the others"),
-            // It goes on being tried: the others cannot go back.
+            (true, Some(_)) => error.on_shard(&name, "rolled back on the other shards"),
+            // Keep retrying: the other shards cannot be rolled back.
             (true, None) => {
                 self.tell(change, &error).await;
                 return Next::Pause;
@@ -369,7 +370,7 @@ impl Drive {
         self.set(change, SchemaStage::Running { before: before.clone(), back: true }).await
     }
 
-    /// The first shard by itself, then the others at once. What the first refuses was not done anywhere.
+    /// Runs on one shard first, so that a rejection changes nothing, then on the rest at once.
     async fn each_shard(
         &mut self,
         change: &SchemaChange,
@@ -384,7 +385,7 @@ impl Drive {
         }
         self.done.insert(*first, way);
         if point("schema.shard_done", *first).await.is_err() {
-            return Err((*first, ShardFailure::Lost("a fault was asked for".into())));
+            return Err((*first, ShardFailure::Lost("injected fault".into())));
         }
         let runs = others
             .iter()
@@ -395,7 +396,7 @@ impl Drive {
                 Ok(_) => {
                     self.done.insert(shard, way);
                 }
-                // What a server says weighs more than that another one says nothing.
+                // A server's error takes precedence over a lost connection.
                 Err(failure) => {
                     let told = matches!(failed, Some((_, ShardFailure::Told(_))));
                     if !told || matches!(failure, ShardFailure::Told(_)) {
@@ -413,7 +414,7 @@ impl Drive {
         }
     }
 
-    /// The shards that are still to go this way, by what they are now where that tells.
+    /// Returns the shards that still need the step, judging by their definitions if possible.
     async fn left(
         &mut self,
         change: &SchemaChange,
@@ -428,7 +429,7 @@ impl Drive {
         if !std::mem::replace(&mut self.touched, true) && self.asker.is_some() {
             return Ok(open);
         }
-        // Whoever ran it before may be gone while a server is still at it: the locks wait for that.
+        // A server may still be running an earlier attempt; the locks wait for it.
         let lost = |error: String| (*first, ShardFailure::Lost(error));
         let catalog = Catalog::clone(&self.shared.meta.catalog());
         let control = &self.shared.distributed.control;
@@ -465,7 +466,7 @@ impl Drive {
         }
     }
 
-    /// Shards that come may not have all definitions yet; what they lack is brought to them.
+    /// Also tries the change on joining shards. Any definition they lack is copied later.
     async fn joining(&self, change: &SchemaChange, way: Way) {
         let catalog = self.shared.meta.catalog();
         let joining: Vec<ShardId> =
@@ -475,10 +476,10 @@ impl Drive {
             match self.one_shard(change, shard, way).await {
                 Ok(_) => {}
                 Err(ShardFailure::Told(error)) => {
-                    tracing::info!(%shard, %error, "a shard that joins gets this definition later");
+                    tracing::info!(%shard, %error, "joining shard gets the change later");
                 }
                 Err(ShardFailure::Lost(reason)) => {
-                    tracing::info!(%shard, reason, "a shard that joins gets this definition later");
+                    tracing::info!(%shard, reason, "joining shard gets the change later");
                 }
             }
         }
@@ -512,7 +513,7 @@ impl Drive {
                 }
             }
             Err(error) => {
-                tracing::warn!(schema_change = %self.id, %error, "its end cannot be written yet");
+                tracing::warn!(schema_change = %self.id, %error, "cannot record the result yet");
                 Next::Pause
             }
         }
@@ -522,7 +523,7 @@ impl Drive {
         match self.change(change.since, stage).await {
             Ok(_) => Next::Look,
             Err(why) => {
-                tracing::debug!(schema_change = %self.id, why, "a step cannot be written");
+                tracing::debug!(schema_change = %self.id, why, "cannot record the next stage");
                 Next::Pause
             }
         }
@@ -535,7 +536,7 @@ impl Drive {
         }
     }
 
-    /// Says in the job what goes wrong.
+    /// Records the error in the job.
     async fn tell(&mut self, change: &SchemaChange, error: &SqlError) {
         let error = Some(error.message_text());
         let set = Change::SetSchemaChange {
@@ -555,7 +556,7 @@ impl Drive {
         applied.map(|applied| applied.epoch).map_err(|error| error.to_string())
     }
 
-    /// Waits until every proxy acts by an epoch or a newer one, and none that is gone can act at all.
+    /// Waits until every proxy has acknowledged `since` and every ended incarnation is fenced.
     async fn followed(&self, since: Epoch) -> Result<(), String> {
         let followed = async {
             while !has_followed(&self.shared, since).await {
@@ -563,7 +564,7 @@ impl Drive {
             }
         };
         let within = tokio::time::timeout(FOLLOW_MAX, followed).await;
-        within.map_err(|_| "a statement that began before is not over".to_owned())
+        within.map_err(|_| "an earlier statement is still running".to_owned())
     }
 
     async fn arrive(&self, name: &'static str) -> Result<(), shardline_txn_driver::fault::Fault> {
@@ -571,7 +572,7 @@ impl Drive {
     }
 }
 
-/// Whether a refusal says that a shard has it already, or has it no more.
+/// Whether an error means that the shard has already applied, or already undone, the change.
 fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
     match (way, &change.work.told) {
         (Way::Forward, SchemaTold::Again(numbers)) => numbers.contains(&error.number),
@@ -580,10 +581,10 @@ fn is_done_already(change: &SchemaChange, error: &SqlError, way: Way) -> bool {
     }
 }
 
-/// What a server says where there is nothing to be undone.
+/// Server errors meaning that there is nothing to undo.
 const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
 
-/// Whether every proxy acts by an epoch or a newer one.
+/// Whether every proxy has acknowledged the epoch `since` or a newer one.
 pub(crate) async fn has_followed(shared: &Shared, since: Epoch) -> bool {
     let Ok(status) = shared.meta.cluster_status().await else { return false };
     let acknowledged =

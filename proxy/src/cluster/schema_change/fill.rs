@@ -1,6 +1,6 @@
-//! Rows for another table, such as a global index that was made beside them: read page by page from the shards that have
-//! what they are made of, and written where they belong, while clients change both. A page's rows are locked until they are
-//! written, so nobody changes them in between. Whoever does it again begins anew.
+//! Backfills a table, such as a new global index, while clients keep writing. Source rows are read
+//! page by page and written to the shards that own the results. A page stays locked until it is
+//! written, so it cannot change in between. A retry starts from the beginning.
 
 use super::{settings, shards::ShardFailure};
 use crate::{
@@ -18,27 +18,27 @@ use shardline_model::{
 use shardline_txn_driver::control::{DEADLOCK, DUPLICATE, LOCK_WAIT_TIMEOUT};
 use std::{collections::BTreeMap, time::Duration};
 
-/// What has failed, and where.
+/// A failure and the shard on which it occurred.
 type Failed = (ShardId, ShardFailure);
 
-/// How long a server waits for the lock of a row, in seconds. Whoever has it may wait for one of the page's.
+/// Row lock wait timeout, in seconds. The lock holder may itself be waiting for this page.
 const LOCK_WAIT_S: i64 = 1;
-/// After that nothing is under way any more that was begun on a connection which is lost.
+/// Time after which no statement sent on a lost connection is still running.
 const UNDER_WAY: Duration = Duration::from_millis(1_500);
-/// Between attempts at a page whose rows are locked by others.
+/// Delay before retrying a page whose rows are locked by other transactions.
 const PAUSE: Duration = Duration::from_millis(50);
-/// The locks are those of the rows alone, and not of what is between them.
+/// READ COMMITTED locks only the rows, not the gaps between them.
 const BEGIN: [&str; 2] = ["SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "START TRANSACTION"];
 
-/// How it is filled.
+/// The parameters of a backfill.
 pub(super) struct Asked<'s> {
     pub(super) shared: &'s Shared,
     pub(super) work: &'s SchemaWork,
     /// All shards.
     pub(super) shards: Vec<ShardId>,
-    /// Somebody may have begun it already.
+    /// Whether an earlier attempt may have started.
     pub(super) again: bool,
-    /// Whether anybody still wants it.
+    /// Returns false once the change is cancelled.
     pub(super) wanted: &'s (dyn Fn() -> bool + Sync),
 }
 
@@ -68,7 +68,7 @@ struct Filling<'s> {
     connections: BTreeMap<(ShardId, Part), PooledConnection>,
 }
 
-/// What a connection is for.
+/// The role of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Reads,
@@ -76,7 +76,7 @@ enum Part {
 }
 
 impl Filling<'_> {
-    /// Brings one page; the values of its last row, None behind the last page.
+    /// Copies one page. Returns the values of its last row, or `None` after the last page.
     async fn page(
         &mut self,
         from: ShardId,
@@ -93,7 +93,7 @@ impl Filling<'_> {
                 let last = page.rows.last().map(|row| text(row, 2).map(str::to_owned));
                 let last = last.transpose().map_err(|error| (from, error))?;
                 self.write(from, fill, &page).await?;
-                // If its locks were lost it fails.
+                // COMMIT fails if the page's locks were lost.
                 self.run(from, Part::Reads, "COMMIT").await?;
                 Ok(last)
             };
@@ -111,7 +111,7 @@ impl Filling<'_> {
         }
     }
 
-    /// Writes a page's rows where they belong.
+    /// Writes a page's rows to the shards that own them.
     async fn write(
         &mut self,
         from: ShardId,
@@ -139,7 +139,7 @@ impl Filling<'_> {
                     continue;
                 }
             }
-            // Rows that have changed since are there already. Nobody changes these now.
+            // Concurrent writes already added some rows. Replace them; their sources are locked.
             let again = ["START TRANSACTION", &delete, &insert, "COMMIT"];
             for sql in again {
                 if let Err((_, failure)) = self.run(shard, Part::Writes, sql).await {
@@ -153,7 +153,7 @@ impl Filling<'_> {
         Ok(())
     }
 
-    /// Takes away what an earlier attempt has brought. What clients have written meanwhile comes again with their rows.
+    /// Deletes rows left by an earlier attempt. Rows that clients wrote are copied again.
     async fn clear(&mut self, shard: ShardId, fill: &SchemaFill) -> Result<(), Failed> {
         let sql = format!("{}1 = 1", fill.delete);
         loop {
@@ -205,7 +205,7 @@ impl Filling<'_> {
         let wanted = Wanted::from(class);
         let connection = self.shared.pools.checkout(shard, wanted).await;
         let mut connection = connection.map_err(|error| ShardFailure::Lost(error.to_string()))?;
-        // It was opened on a thread that serves no session: none gets it.
+        // This thread serves no sessions, so no session may reuse the connection.
         connection.set_scratch(true);
         connection.apply(&state).await.map_err(failure)?;
         Ok(connection)
@@ -233,15 +233,16 @@ fn named(failure: ShardFailure, fill: &SchemaFill) -> ShardFailure {
     }
 }
 
-/// Whose it is, its values, and what is true for it alone.
+/// Returns a row's owner shard, its values, and a condition that matches only that row.
 fn read(row: &[Option<Bytes>]) -> Result<(ShardId, &str, &str), ShardFailure> {
     let owner = text(row, 0)?.parse().ok().map(ShardId);
-    let owner = owner.ok_or_else(|| ShardFailure::Lost("a row has no owner".into()))?;
+    let owner = owner.ok_or_else(|| ShardFailure::Lost("a row has no owner shard".into()))?;
     Ok((owner, text(row, 1)?, text(row, 3)?))
 }
 
 fn text(row: &[Option<Bytes>], at: usize) -> Result<&str, ShardFailure> {
     let value = row.get(at).and_then(Option::as_ref);
     let value = value.and_then(|value| std::str::from_utf8(value).ok());
-    value.ok_or_else(|| ShardFailure::Lost("a server sent a row of another shape".into()))
+    value
+        .ok_or_else(|| ShardFailure::Lost("a server returned a row in an unexpected format".into()))
 }

@@ -31,18 +31,18 @@ use shardline_router::utf8_literal;
 use shardline_txn_driver::{control::DUPLICATE, fault::point};
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
-/// What has failed, and where.
+/// A failure and the shard on which it occurred.
 type Failed = (ShardId, ShardFailure);
 
-/// Bytes of one INSERT, about.
+/// Approximate size of one INSERT, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// Rows of one DELETE.
+/// Maximum number of rows per DELETE.
 const DELETED_MAX: u64 = 10_000;
-/// Duplicate values that the error lists for each key.
+/// Maximum number of duplicate values that the error lists per key.
 const LISTED_MAX: usize = 10;
-/// A row that no range or list takes.
+/// The error number for a row that no range or list covers.
 const NO_OWNER: u16 = 1526;
-/// Where a shard collects the keys that it is to own.
+/// The temporary table in which a shard collects the keys that it will own.
 const KEYS: &str = "`_shardline`.`repair_keys`";
 const SETTINGS: [(&str, &str); 4] = [
     ("foreign_key_checks", "0"),
@@ -77,8 +77,9 @@ pub(super) async fn run(shared: &Shared, correction: &Change, again: bool) -> Re
     }
     if !duplicates.is_empty() {
         let message = format!(
-            "Duplicate entries: {}. Nothing was changed. Delete or rename all but one row of each, \
-             selecting it with WHERE HEX(column) = HEX('value'), then run REPAIR TABLE again",
+            "Duplicate entries: {}. Nothing was changed. For each value, delete or rename all \
+             but one row (select it with WHERE HEX(column) = HEX('value')), then run REPAIR \
+             TABLE again",
             duplicates.join("; ")
         );
         let error = SqlError::from_server(DUPLICATE, *b"23000", message.into_bytes());
@@ -169,7 +170,7 @@ impl<'a> Servers<'a> {
         Ok(found)
     }
 
-    /// A key's name for people; a global index's table has none that they know.
+    /// Returns a key's name for messages, using the index name for a global index's table.
     fn key_name(&self, table: &Table, key: &str) -> String {
         let index = self.catalog.global_indexes.get(&table.id);
         match index.and_then(|index| Some((index, self.catalog.table_by_id(index.of)?))) {
@@ -217,7 +218,7 @@ impl<'a> Servers<'a> {
             stored(table).map(|column| quote_identifier(&column.name)).collect();
         let owner = self.owner_sql(table);
         let is_misplaced = |shard: ShardId| format!("{owner} <> {}", shard.0);
-        // The check has shown that only an identical row can be replaced.
+        // The duplicate check guarantees that REPLACE can only overwrite an identical row.
         let replace = format!("REPLACE INTO {name} ({}) VALUES ", names.join(","));
         self.send(table, &values, is_misplaced, &replace).await?;
         for shard in self.shards() {
@@ -241,8 +242,8 @@ impl<'a> Servers<'a> {
             .unwrap_or_default()
     }
 
-    /// Reads `values` of each shard's rows that meet its condition, and appends them to `insert` on
-    /// the shard that owns the row.
+    /// Reads `values` from the rows that match `condition` on each shard, and appends them to
+    /// `insert` on the shard that owns the row.
     async fn send(
         &mut self,
         table: &Table,
@@ -304,7 +305,7 @@ impl<'a> Servers<'a> {
     }
 }
 
-/// The connections have settings and temporary tables of their own, so none is used again.
+/// Closes the connections, which have their own settings and temporary tables.
 impl Drop for Servers<'_> {
     fn drop(&mut self) {
         self.readers.values_mut().chain(self.writers.values_mut()).for_each(|one| one.poison());
@@ -352,7 +353,7 @@ fn failure(error: impl Into<BackendFailure>) -> ShardFailure {
     }
 }
 
-/// Turns a server's error into one that is retried. Once rows move, the change can only go forward.
+/// Makes a server's error retryable. Once rows start to move, the change cannot be rolled back.
 fn retried((shard, failure): Failed) -> Failed {
     match failure {
         ShardFailure::Told(error) => (shard, ShardFailure::Lost(error.message_text())),
@@ -382,7 +383,7 @@ fn collated(column: &Column) -> String {
     }
 }
 
-/// What is selected of a column. A FLOAT is printed with all its digits only as a DOUBLE.
+/// Returns the select expression for a column. A FLOAT keeps all its digits only as a DOUBLE.
 fn value(column: &Column) -> String {
     match column.column_type.starts_with("float") {
         true => format!("{} + 0e0", quote_identifier(&column.name)),
@@ -390,7 +391,7 @@ fn value(column: &Column) -> String {
     }
 }
 
-/// A selected value as SQL.
+/// Formats a selected value as an SQL literal.
 fn literal(column: &Column, value: Option<&[u8]>) -> String {
     const BYTES: [&str; 7] = ["binary", "blob", "bit", "geom", "point", "linestring", "polygon"];
     let kind = column.column_type.split('(').next().unwrap_or_default();

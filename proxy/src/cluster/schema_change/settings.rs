@@ -1,9 +1,9 @@
-//! What a session has set, as the catalog keeps it with a schema change, and back. Pure.
+//! Converts between session state and the settings stored with a schema change. No I/O.
 
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_model::schema::SchemaSettings;
 
-/// What a schema change depends on.
+/// Captures the session settings that a schema change depends on.
 pub(crate) fn of_state(state: &SessionState) -> SchemaSettings {
     let names = state.names();
     let variables = state.variables();
@@ -18,17 +18,17 @@ pub(crate) fn of_state(state: &SessionState) -> SchemaSettings {
     }
 }
 
-/// The state for the statement itself. What cannot be set is left out: it was set once.
+/// Restores the state for the client's statement. Errors are ignored: each setting was valid.
 pub(super) fn state(settings: &SchemaSettings) -> SessionState {
     let names = Names::new(&settings.client, settings.results.as_deref(), &settings.collation);
     let names = names.unwrap_or_else(|_| Names::utf8mb4());
     with_names(settings, names)
 }
 
-/// The state for what undoes it, which is in UTF-8.
+/// Returns the state for the undo statement, which is in UTF-8.
 pub(super) fn state_for_undo(settings: &SchemaSettings) -> SessionState {
     let mut state = with_names(settings, Names::utf8mb4());
-    // Parents are there as they were; what undoes it brings nothing new.
+    // The undo only restores earlier definitions, so foreign keys need no recheck.
     let _ = state.set_variable("foreign_key_checks", SqlLiteral::integer(0));
     state
 }

@@ -1,5 +1,5 @@
-//! What a schema change does on the shards: locks that say that no transaction uses its tables, the definitions
-//! as a number, and the statement itself.
+//! The per-shard work of a schema change: table locks that prove no transaction is using its
+//! tables, fingerprints of the definitions, and the statement itself.
 
 use super::settings;
 use crate::{
@@ -18,43 +18,43 @@ use shardline_router::utf8_literal;
 use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a server waits for transactions on a table before it says that it cannot lock it. Servers count in seconds.
+/// Limits the wait for a table lock to 1 s; the setting takes whole seconds.
 const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
 const NO_SUCH_TABLE: u16 = 1146;
 
-/// Why a shard has not done something.
+/// Why a step failed on a shard.
 pub(super) enum ShardFailure {
-    /// The server has refused it.
+    /// The server returned an error.
     Told(SqlError),
-    /// It may have been done.
+    /// The outcome is unknown: the step may have run.
     Lost(String),
 }
 
-/// Which of the two statements.
+/// The direction of a schema change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
-    /// The client's.
+    /// Run the client's statement.
     Forward,
-    /// What undoes it.
+    /// Run the undo statement.
     Back,
 }
 
-/// Locks on the tables of a schema change, on all shards that are asked anything.
+/// Locks on a schema change's tables, on all shards except joining ones.
 pub(super) struct Locks {
     shards: Vec<(ShardId, ControlConnection)>,
     tables: bool,
 }
 
 impl Locks {
-    /// Takes all of them, or none.
+    /// Acquires the locks on all shards, or on none.
     pub(super) async fn take(
         control: &Control,
         catalog: &Catalog,
         tables: &BTreeSet<TableId>,
     ) -> Result<Self, String> {
         let names = tables.iter().filter_map(|table| catalog.table_by_id(*table));
-        // Views have no rows, and cannot be locked once their tables are gone.
+        // Views have no rows, and cannot be locked once their base tables are dropped.
         let names = names.filter(|table| !table.is_view());
         let tables: Vec<(&str, &str)> = names.map(|one| (&*one.database, &*one.name)).collect();
         let names: Vec<String> = tables.iter().map(|table| write_lock(*table)).collect();
@@ -65,7 +65,7 @@ impl Locks {
             if !names.is_empty() {
                 connection.query(LOCK_WAIT).await?;
                 match connection.query(&sql).await {
-                    // Somebody has dropped one there: nobody uses it.
+                    // A table is missing on this shard, so nothing can be using it.
                     Err(error) if error.number() == Some(NO_SUCH_TABLE) => {
                         lock_those_there(&mut connection, &tables).await?;
                     }
@@ -93,8 +93,8 @@ impl Locks {
         }
     }
 
-    /// The definitions on all shards. A connection that has locked tables is shown no others, so it is another
-    /// one that looks.
+    /// Fingerprints the definitions on all shards. Uses separate connections, because one that
+    /// holds LOCK TABLES cannot access other tables.
     pub(super) async fn look(
         &self,
         control: &Control,
@@ -109,7 +109,7 @@ impl Locks {
         futures_util::future::try_join_all(looks).await.map(|found| found.into_iter().collect())
     }
 
-    /// Gives them back. Connections with locks are closed: they wait for locks in their own way.
+    /// Releases the locks. Connections that locked are closed: their lock timeout was changed.
     pub(super) async fn release(self) {
         let tables = self.tables;
         let given = self.shards.into_iter().map(|(_, mut connection)| async move {
@@ -127,7 +127,7 @@ fn write_lock((database, table): (&str, &str)) -> String {
     format!("{}.{} WRITE", quote_identifier(database), quote_identifier(table))
 }
 
-/// Locks the tables that a shard has.
+/// Locks those of `tables` that exist on the shard.
 async fn lock_those_there(
     connection: &mut ControlConnection,
     tables: &[(&str, &str)],
@@ -149,12 +149,12 @@ async fn lock_those_there(
     Ok(())
 }
 
-/// Those that have every definition.
+/// Returns the shards that have the full schema: all except joining ones.
 pub(super) fn open_shards(catalog: &Catalog) -> Vec<ShardId> {
     catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect()
 }
 
-/// The definitions of some objects on a shard, as a number that tells them from others.
+/// Returns a hash of the definitions of `objects` on a shard.
 async fn look(
     connection: &mut ControlConnection,
     objects: &BTreeSet<SchemaObject>,
@@ -189,10 +189,10 @@ async fn look(
     Ok(number)
 }
 
-/// Errors of a table or database that is not there.
+/// Error numbers for a missing table or database.
 const ABSENT: [u16; 2] = [NO_SUCH_TABLE, 1049];
 
-/// What the number is of objects none of which is there.
+/// Returns the fingerprint that `objects` have if none of them exists.
 pub(super) fn absent(objects: &BTreeSet<SchemaObject>) -> u64 {
     objects.iter().fold(FNV_BASIS, |number, _| fnv(fnv(number, b"\0"), b"\n"))
 }
@@ -202,10 +202,10 @@ fn first_text(rows: &TextResult, column: usize) -> Option<String> {
     Some(String::from_utf8_lossy(value).into_owned())
 }
 
-/// How a definition says the next generated number.
+/// The table option that holds the next AUTO_INCREMENT value.
 const COUNTER: &str = " AUTO_INCREMENT=";
 
-/// Where a definition says it: from the word's space to behind the number.
+/// Returns the byte range of the AUTO_INCREMENT option, including its leading space.
 fn counter(text: &str) -> Option<std::ops::Range<usize>> {
     let end = text.rfind("\n)")?;
     let at = end + text[end..].find(COUNTER)?;
@@ -213,7 +213,7 @@ fn counter(text: &str) -> Option<std::ops::Range<usize>> {
     Some(at..at + COUNTER.len() + digits)
 }
 
-/// A definition without the next generated number, which changes by itself.
+/// Removes the AUTO_INCREMENT option, which changes with inserts, from a table definition.
 pub(crate) fn without_counter(text: &str) -> String {
     match counter(text) {
         Some(counter) => format!("{}{}", &text[..counter.start], &text[counter.end..]),
@@ -221,8 +221,8 @@ pub(crate) fn without_counter(text: &str) -> String {
     }
 }
 
-/// Where the numbers of tables go on that have rows with higher ones than the change asks for: servers go on behind their
-/// rows.
+/// Returns sequence restarts for tables with ids above the requested AUTO_INCREMENT value. Like a
+/// server, the sequence continues after the existing rows.
 pub(super) async fn behind_rows(
     shared: &Shared,
     change: &SchemaChange,
@@ -249,7 +249,7 @@ pub(super) async fn behind_rows(
     Ok(restarts)
 }
 
-/// FNV-1a, of 64 bits: the same on every proxy.
+/// 64-bit FNV-1a, which gives the same hash on every proxy.
 fn fnv(number: u64, bytes: &[u8]) -> u64 {
     bytes.iter().fold(number, |number, byte| (number ^ u64::from(*byte)).wrapping_mul(FNV_PRIME))
 }
@@ -257,7 +257,7 @@ fn fnv(number: u64, bytes: &[u8]) -> u64 {
 const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
-/// Runs a statement of the cluster's own on a shard, as the proxy's sessions do.
+/// Runs one of Shardline's own statements on a shard, over a pooled session connection.
 pub(super) async fn run_own(
     shared: &Shared,
     shard: ShardId,
@@ -268,8 +268,8 @@ pub(super) async fn run_own(
     send(shared, shard, &state, sql.as_bytes()).await.map(|_| ())
 }
 
-/// Runs one of the statements on a shard, under the session's settings and as the proxy's sessions do.
-/// What the server has to say of it comes back.
+/// Runs the forward or undo statement on a shard, with the session's settings and over a pooled
+/// session connection. Returns the server's warnings.
 pub(super) async fn run(
     shared: &Shared,
     shard: ShardId,
@@ -294,12 +294,12 @@ async fn send(
     let wanted = Wanted::from(class);
     let connection = shared.pools.checkout(shard, wanted).await;
     let mut connection = connection.map_err(|error| match BackendFailure::from(error) {
-        // Nothing was sent, and it may be there again soon.
+        // Nothing was sent, and the shard may be back soon.
         BackendFailure::Told(error) => ShardFailure::Lost(error.message_text()),
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     })?;
     let done = run_on(&mut connection, state, sql).await;
-    // It was opened on a thread that serves no session.
+    // This thread serves no sessions, so no session may reuse the connection.
     connection.poison();
     done
 }
@@ -332,7 +332,7 @@ pub(super) async fn collation(
     Ok(first_text(&control.query(shard, &sql).await?, 0))
 }
 
-/// The databases of a schema change that is one of databases.
+/// Returns the databases among a schema change's objects.
 pub(super) fn databases(change: &SchemaChange) -> impl Iterator<Item = &str> {
     change.objects.iter().filter_map(|object| match object {
         SchemaObject::Database(name) => Some(name.as_str()),

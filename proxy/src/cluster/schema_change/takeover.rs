@@ -1,5 +1,5 @@
-//! Schema changes that nobody lives for: another proxy goes on with them. Those that had touched no shard are
-//! ended; the others are done on the shards that lack them, or undone.
+//! Takes over schema changes whose proxy has failed. A change that has not modified any shard is
+//! cancelled; any other is completed on the remaining shards or rolled back.
 
 use super::{drive::Drive, spawn};
 use crate::cluster::context::Shared;

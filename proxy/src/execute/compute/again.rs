@@ -1,4 +1,4 @@
-//! A read that was answered already, once more: its rows come to one server, which answers it as written.
+//! Re-executes a completed read as a compute plan, for the self-check.
 
 use super::super::single::SingleRun;
 use crate::{error::failure::Failure, execute::Executor, telemetry::summed::Summed};
@@ -7,10 +7,11 @@ use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 
 impl Executor {
-    /// The sum over its answer, by the columns of `like`. The session is in a transaction whose snapshots both see.
+    /// Returns the checksum of the compute plan's result over the same columns as `like`. The
+    /// session must be in a transaction, so that both executions use the same snapshots.
     ///
     /// # Errors
-    /// It cannot be done, or is too large for a check.
+    /// The plan fails, or the result is too large to check.
     pub(crate) async fn sum_again(
         &mut self,
         plan: &Compute,

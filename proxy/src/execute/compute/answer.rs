@@ -1,6 +1,6 @@
-//! The statement itself, on the server that has its rows, under the session's own state. The
-//! answer is forwarded; only its last packet is the proxy's, since the server knows nothing of
-//! the session's transaction.
+//! Runs the client's statement on the compute node under the session's state. The response is
+//! forwarded, except that the proxy rewrites the last packet: the compute node knows nothing of the
+//! session's transaction.
 
 use super::{
     super::single::{Attempt, Forwarded, SingleRun, broken_off},
@@ -43,7 +43,7 @@ impl Executor {
         self.tell_alone(scratch, &run, forwarded).await
     }
 
-    /// What the session has set, but for what concerns its transaction.
+    /// Returns the session state without its transaction-related settings.
     pub(crate) fn state_alone(&self) -> SessionState {
         let mut state = self.state.clone();
         if state.variable("autocommit").is_some() {
@@ -84,14 +84,14 @@ impl Executor {
         self.count_passed(connection, run.traits, &end).await;
         if run.traits.assigns_variables {
             let read = self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await;
-            // The connection is taken to have what the session has, and it has not all of it.
+            // The connection is now marked as having the full session state, but has only part.
             scratch.connection.note_applied(self.state_alone());
             return read;
         }
         Ok(())
     }
 
-    /// Queues the last packet of an answer, with the status of the session.
+    /// Queues the last packet of a response, with the session's status flags.
     pub(in crate::execute) fn queue_end(
         &mut self,
         capabilities: Capabilities,
@@ -109,7 +109,7 @@ impl Executor {
             false => OkPacket::decode(payload, capabilities),
         };
         let mut ok = decoded.map_err(|error| {
-            SqlError::internal(format!("a shard's answer cannot be read: {error}"))
+            SqlError::internal(format!("cannot decode the response from a shard: {error}"))
         })?;
         ok.status = self.status(run.position);
         let capabilities = self.client.capabilities;
@@ -121,7 +121,7 @@ impl Executor {
     }
 }
 
-/// Sends the statement under a state.
+/// Applies `state` to the connection and sends the statement.
 pub(crate) async fn send(
     scratch: &mut Scratch,
     state: &SessionState,

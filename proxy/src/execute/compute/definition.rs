@@ -1,21 +1,21 @@
-//! A table's definition without what a temporary table cannot have: partitions, FULLTEXT keys,
-//! foreign keys, system versioning. Pure.
+//! Rewrites a table definition without the features that temporary tables do not support:
+//! partitions, FULLTEXT keys, foreign keys and system versioning. No I/O.
 
-/// What the definition's last line begins with.
+/// The prefix of the line that holds the table options.
 const OPTIONS: &str = ") ";
 const VERSIONING: &str = " WITH SYSTEM VERSIONING";
 const PERIOD: &str = "PERIOD FOR SYSTEM_TIME ";
 const MOMENT: &str = " NOT NULL DEFAULT 0";
-/// What columns of such a table say, and what those of others do.
+/// Column clauses of system-versioned tables, and their replacements.
 const OF_VERSIONS: [(&str, &str); 3] = [
     (" GENERATED ALWAYS AS ROW START", MOMENT),
     (" GENERATED ALWAYS AS ROW END", MOMENT),
     (" WITHOUT SYSTEM VERSIONING", ""),
 ];
 
-/// The statement that makes a temporary table `full_name` like the one of which `shown` is SHOW
-/// CREATE TABLE, which writes each column and key on a line of its own. None when it is no table.
-/// With `has_periods` it takes all versions of its rows, and without `checks` rows that lack columns.
+/// Converts SHOW CREATE TABLE output (`shown`, one column or key per line) into CREATE TEMPORARY
+/// TABLE `full_name`. Returns `None` if it is not a table. With `has_periods` the table accepts all
+/// row versions; without `checks` it accepts rows that lack some columns.
 pub(super) fn temporary(
     shown: &str,
     full_name: &str,

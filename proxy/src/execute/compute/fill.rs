@@ -1,5 +1,5 @@
-//! Filling one table: its rows come from all shards at once and go on in batches, one of which
-//! may be on its way while the next is written.
+//! Loads one temporary table on the compute node. Rows stream from all shards concurrently and are
+//! forwarded in batches; one batch may be in flight while the next is built.
 
 use super::{
     super::{outgoing::Outgoing, scatter::Sources},
@@ -16,13 +16,13 @@ use shardline_router::plan::{Fetch, ShardStatement};
 use shardline_wire::row::TextRow;
 use std::time::Instant;
 
-/// Rows of one shard that are taken before the next shard's turn.
+/// Maximum number of rows read from one shard before moving to the next.
 const ROWS_AHEAD: usize = 256;
 
-/// Rows on their way: what becomes of them.
+/// The destination of the rows being fetched.
 pub(super) struct Filling<'a> {
     pub(super) fetch: &'a Fetch,
-    /// How many there are, as far as that is known.
+    /// Estimated number of rows; 0 if unknown.
     pub(super) expected: f64,
     pub(super) gathering: &'a mut Gathering,
 }
@@ -40,7 +40,7 @@ impl Filling<'_> {
 }
 
 impl Executor {
-    /// Brings all rows of one table that can matter.
+    /// Fetches all rows of one table that the statement may need.
     pub(in crate::execute) async fn fill(
         &mut self,
         fetch: &Fetch,
@@ -51,7 +51,7 @@ impl Executor {
         self.fill_with(&fetch.parts, filling, scratch).await
     }
 
-    /// Brings the rows that these queries give.
+    /// Runs `parts` on the shards and loads their rows into the temporary table.
     pub(super) async fn fill_with(
         &mut self,
         parts: &[ShardStatement],
@@ -79,8 +79,8 @@ impl Executor {
         let (table, before) = (&filling.fetch.table.table, scratch.rows());
         let mut sources = self.send_parts(parts, Outgoing::Query).await?;
         let brought = self.bring(filling, scratch, &mut sources).await;
-        tracing::trace!(table, rows = scratch.rows() - before, "rows came");
-        // What a condition warns of, the statement itself will warn of.
+        tracing::trace!(table, rows = scratch.rows() - before, "fetched rows");
+        // The statement itself will repeat any warning raised by a pushed-down condition.
         sources.forget_warnings();
         let closed = self.close_sources(sources, brought.is_ok()).await;
         brought?;
@@ -96,7 +96,9 @@ impl Executor {
         for index in 0..sources.len() {
             let columns = self.read_head(sources, index).await?;
             if columns.len() != filling.fetch.columns.len() {
-                return Err(SqlError::internal("a shard sent other columns than asked for").into());
+                return Err(
+                    SqlError::internal("a shard returned an unexpected number of columns").into()
+                );
             }
         }
         scratch.begin(filling.fetch, filling.expected);
@@ -117,7 +119,7 @@ impl Executor {
                 self.wait_until(scratch.deadline, sources).await?;
             }
         }
-        // The next table's rows are another statement's.
+        // Flush now: the next table's rows need a different statement.
         if scratch.has_batch() {
             self.ship(scratch).await?;
         }
@@ -137,7 +139,7 @@ impl Executor {
         }
     }
 
-    /// Sends the batch behind the one before.
+    /// Sends the current batch, first waiting for the previous INSERT if there is one.
     pub(super) async fn ship(&mut self, scratch: &mut Scratch) -> Result<(), Failure> {
         if scratch.sent != Sent::Lines {
             self.finish_filling(scratch).await?;
@@ -164,13 +166,18 @@ impl Executor {
         let (answer, lines) = match std::mem::take(&mut scratch.sent) {
             Sent::Nothing => return Ok(()),
             Sent::Insert => (self.read_ok_watched(connection).await, None),
-            Sent::Lines => return Err(SqlError::internal("a file was not ended").into()),
+            Sent::Lines => {
+                return Err(
+                    SqlError::internal("LOAD DATA on the compute node was not terminated").into()
+                );
+            }
             Sent::AllLines(lines) => (self.read_next_ok_watched(connection).await, lines),
         };
         match answer {
-            // Of a client's file a server leaves out what it cannot store, and only warns.
+            // With LOAD DATA LOCAL, a server skips rows that it cannot store and only warns.
             Ok(Ok(ok)) if lines.is_some_and(|lines| lines != ok.affected_rows) => {
-                let text = "a server has not stored all rows that a statement needs; send it again";
+                let text = "the compute node did not store all rows that the statement needs; retry the \
+                     statement";
                 Err(SqlError::internal(text).into())
             }
             Ok(Ok(_)) => Ok(()),
@@ -183,8 +190,8 @@ impl Executor {
 
 fn too_slow() -> Failure {
     SqlError::result_too_large(
-        "bringing the statement's rows to one server takes too long; narrow it by WHERE, or raise \
-         limits.compute_timeout_ms"
+        "timed out fetching the statement's rows to the compute node; narrow the WHERE clause, \
+         or raise limits.compute_timeout_ms"
             .into(),
     )
     .into()

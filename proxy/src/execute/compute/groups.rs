@@ -1,4 +1,4 @@
-//! Whole groups, merged of the shards' parts, as a table of a row for each.
+//! Merges the shards' partial groups into a temporary table with one row per group.
 
 use super::{
     super::{outgoing::Outgoing, relay::ShownAs, scatter::Sources},
@@ -16,17 +16,17 @@ use shardline_wire::{
 };
 
 impl Executor {
-    /// Makes the table, and brings its rows; what the columns of the statement's answer are that show one
-    /// of its columns as it is.
+    /// Creates and loads the table of groups. Returns the definitions to report for result columns
+    /// that select one of its columns unchanged.
     pub(super) async fn fill_groups(
         &mut self,
         groups: &Groups,
         scratch: &mut Scratch,
     ) -> Result<ShownAs, Failure> {
-        // What selects them is read as the session's own text.
+        // The CREATE statement contains the client's SQL, so it needs the session's state.
         let state = self.state_alone();
         scratch.make_groups(groups, &state).await?;
-        // Every character comes, whatever the client can be shown.
+        // Fetch in utf8mb4, so that no character is lost to the client's result charset.
         let shown = self.state.clone();
         self.state
             .set_names(all_shown(&shown).map_err(|error| SqlError::internal(error.to_string()))?);
@@ -93,7 +93,8 @@ impl Executor {
     }
 }
 
-/// What a server says otherwise of a column where there are totals, for which it finds groups by their order and not by a table.
+/// Adjusts column flags to match a server's for WITH ROLLUP, which groups by sorting instead of
+/// with a temporary table.
 fn with_totals(column: &mut ColumnDefinition) {
     const BINARY_FLAG: u16 = 1 << 7;
     const GROUP_FLAG: u16 = 1 << 15;
@@ -103,12 +104,12 @@ fn with_totals(column: &mut ColumnDefinition) {
     }
 }
 
-/// The session's names, but that all results are UTF-8.
+/// Returns the session's character sets, with results in utf8mb4.
 fn all_shown(state: &SessionState) -> Result<Names, StateError> {
     Names::new(state.names().client(), Some("utf8mb4"), state.names().collation())
 }
 
-/// A column of the table, by what the shards say of it.
+/// Derives a column of the temporary table from the shards' column definition.
 fn column(definition: &ColumnDefinition) -> FetchColumn {
     let carried = match definition.kind {
         ColumnType::Tiny

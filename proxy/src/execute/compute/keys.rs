@@ -1,52 +1,52 @@
-//! In which order the rows of a statement's tables are brought, and what those that are there say of the next: where
-//! a column must equal that of another table, only rows with its values are asked for. Pure.
+//! Chooses the order in which a compute plan's tables are fetched, and applies semi-join filters:
+//! if a column must equal one that is already fetched, only matching rows are requested. No I/O.
 
 use super::scratch::MANY_ROWS;
 use shardline_router::plan::{Fetch, Portion, ShardStatement, Source};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// Most values that a shard is asked for in one list.
+/// Maximum number of values in a generated IN list.
 pub(super) const KEYS_MAX: usize = 60_000;
-/// How many rows a value is taken to have.
+/// Assumed number of rows per key value.
 const ROWS_OF_KEY: f64 = 8.0;
-/// The share of rows that a condition of the statement is taken to leave.
+/// Assumed selectivity of each condition in the statement.
 const FILTERED: f64 = 0.3;
-/// What a table is taken to have whose server does not say.
+/// Assumed row count when the server gives no estimate.
 const ROWS_UNKNOWN: f64 = 1e6;
 
-/// The values of a column; None when there are more than fit into a list.
+/// The distinct values of a column; `None` if they do not fit in an IN list.
 type Values = Option<HashSet<i128>>;
 
-/// A portion: the place of its table in the plan, and its own there.
+/// Identifies a [`Portion`]: the index of its fetch in the plan, and its index in that fetch.
 pub(super) type Place = (usize, usize);
 
-/// What is there, and what is to come.
+/// Tracks which scans have been fetched and which are pending.
 pub(super) struct Order<'p> {
     fetches: &'p [Fetch],
     waiting: BTreeMap<Place, f64>,
-    /// For each table the queries whose rows are there, and of which portion these are.
+    /// For each table, the queries already fetched and the index of their scan.
     brought: BTreeMap<usize, Vec<(Vec<ShardStatement>, usize)>>,
     values: BTreeMap<Source, Values>,
 }
 
-/// Gathers the values of some columns from a portion's rows.
+/// Collects the distinct values of selected columns from a scan's rows.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
-    /// By the column's place in a row.
+    /// Keyed by the column's index in the row.
     columns: BTreeMap<usize, Values>,
 }
 
-/// What is to be done for a portion.
+/// What a scan requires.
 #[derive(Debug, PartialEq)]
 pub(super) enum Next {
-    /// These rows are to be brought.
+    /// Fetch the rows of these queries.
     Bring(Vec<ShardStatement>),
-    /// They are there.
+    /// The rows have already been fetched.
     There,
 }
 
 impl<'p> Order<'p> {
-    /// Nothing is there yet. Tables of several portions are left out where these would not be of `one_snapshot`.
+    /// Starts with all scans pending. Without `one_snapshot`, multi-scan tables are left out.
     pub(super) fn new(fetches: &'p [Fetch], one_snapshot: bool) -> Self {
         let portions = |(place, fetch): (usize, &'p Fetch)| {
             let count = fetch.portions.len();
@@ -62,14 +62,14 @@ impl<'p> Order<'p> {
         self.fetches.get(fetch)?.portions.get(portion)
     }
 
-    /// The query that tells how many rows a portion has, for each.
+    /// Returns, for each pending scan, the query used to estimate its row count.
     pub(super) fn queries(&self) -> Vec<(Place, &'p [u8])> {
         let query =
             |place: &Place| Some((*place, self.portion(*place)?.parts.first()?.sql.as_slice()));
         self.waiting.keys().filter_map(query).collect()
     }
 
-    /// Notes how many rows a server takes a portion to have there.
+    /// Records a server's row estimate for a scan on one shard.
     pub(super) fn estimate(&mut self, place: Place, rows: f64) {
         let Some(portion) = self.portion(place) else { return };
         let filters = i32::try_from(portion.filters).unwrap_or(i32::MAX);
@@ -77,7 +77,7 @@ impl<'p> Order<'p> {
         self.waiting.insert(place, rows);
     }
 
-    /// The next portion, and how many rows it is taken to have: the one of the fewest, as far as that is known.
+    /// Returns the pending scan with the fewest estimated rows, and that estimate.
     pub(super) fn next(&self) -> Option<(Place, f64)> {
         let expected = |(place, rows): (&Place, &f64)| {
             let lists = self.lists(*place);
@@ -88,22 +88,22 @@ impl<'p> Order<'p> {
         all.min_by(|one, other| one.1.total_cmp(&other.1))
     }
 
-    /// Whether a table's portions are to come.
+    /// Whether a table has pending scans.
     pub(super) fn has(&self, fetch: usize) -> bool {
         self.waiting.range((fetch, 0)..(fetch + 1, 0)).next().is_some()
     }
 
-    /// Whether any portion may have many rows.
+    /// Whether any pending scan is estimated at [`MANY_ROWS`] or more.
     pub(super) fn is_long(&self) -> bool {
         self.waiting.values().any(|rows| *rows >= MANY_ROWS)
     }
 
-    /// How many rows a table is taken to get at most.
+    /// Returns the total estimated rows of a table's pending scans.
     pub(super) fn expected(&self, fetch: usize) -> f64 {
         self.waiting.range((fetch, 0)..(fetch + 1, 0)).map(|(_, rows)| *rows).sum()
     }
 
-    /// For columns of a portion the shortest list of values that they must have.
+    /// Returns the shortest known list of allowed values for each filtered column of a scan.
     fn lists(&self, place: Place) -> BTreeMap<&'p str, &HashSet<i128>> {
         let mut lists: BTreeMap<&str, &HashSet<i128>> = BTreeMap::new();
         for among in self.portion(place).into_iter().flat_map(|portion| &portion.among) {
@@ -116,13 +116,13 @@ impl<'p> Order<'p> {
         lists
     }
 
-    /// Takes a portion from those that are to come.
+    /// Removes a scan from the pending set and returns what must be fetched for it.
     pub(super) fn take(&mut self, place: Place) -> Next {
         let rows = self.waiting.remove(&place).unwrap_or(ROWS_UNKNOWN);
         let Some(portion) = self.portion(place) else { return Next::There };
         let parts = self.narrowed(place, portion, rows);
         let brought = self.brought.entry(place.0).or_default();
-        // All rows of the table are there, or just these.
+        // Check whether the whole table, or exactly these rows, are already fetched.
         let there = brought.iter().find(|(other, _)| {
             *other == parts
                 || (other.len() >= parts.len()
@@ -145,7 +145,7 @@ impl<'p> Order<'p> {
         }
     }
 
-    /// The queries of a portion, with the lists that make them shorter.
+    /// Returns a scan's queries with IN lists added where they reduce the row count.
     fn narrowed(&self, place: Place, portion: &Portion, rows: f64) -> Vec<ShardStatement> {
         let lists = self.lists(place);
         if lists.values().any(|keys| keys.is_empty()) {
@@ -179,18 +179,18 @@ impl<'p> Order<'p> {
         portion.parts.iter().map(part).collect()
     }
 
-    /// What is to be gathered from a portion's rows, for the tables that are still to come.
+    /// Returns a collector for the columns of a scan that pending scans filter on.
     pub(super) fn gathering(&self, place: Place) -> Gathering {
         let waiting = self.waiting.keys().filter_map(|place| self.portion(*place));
         let sources = waiting.flat_map(|portion| &portion.among).map(|among| among.of);
-        // Another portion may have the same rows.
+        // Another scan of the table may reuse these rows.
         let columns = sources.filter(|source| source.fetch == place.0).map(|source| source.column);
         let columns: BTreeSet<usize> = columns.collect();
         let values = |column| (column, Some(HashSet::new()));
         Gathering { columns: columns.into_iter().map(values).collect() }
     }
 
-    /// All rows of a portion are there.
+    /// Records the values collected from a completed scan.
     pub(super) fn done(&mut self, place: Place, gathered: Gathering) {
         let (fetch, portion) = place;
         for (column, values) in gathered.columns {
@@ -199,7 +199,7 @@ impl<'p> Order<'p> {
     }
 }
 
-/// Whether the rows that a portion is there for are among those of one without a condition, and it narrows none itself.
+/// Whether a scan is redundant: an unfiltered scan covers it, and it filters no other scan.
 fn comes_with_another(fetches: &[Fetch], place: Place) -> bool {
     let portions = &fetches[place.0].portions;
     let own = &portions[place.1];
@@ -216,20 +216,20 @@ fn comes_with_another(fetches: &[Fetch], place: Place) -> bool {
 }
 
 impl Gathering {
-    /// Whether anything of the rows matters.
+    /// Whether there is nothing left to collect.
     pub(super) fn is_over(&self) -> bool {
         self.columns.values().all(Option::is_none)
     }
 
-    /// The columns that matter.
+    /// Returns the indexes of the collected columns.
     pub(super) fn columns(&self) -> impl Iterator<Item = usize> {
         self.columns.keys().copied()
     }
 
-    /// Notes a row's value of a column.
+    /// Records one value of a column.
     pub(super) fn note(&mut self, column: usize, value: Option<&[u8]>) {
         let Some(values) = self.columns.get_mut(&column) else { return };
-        // A NULL equals nothing.
+        // NULL never matches an equality.
         let (Some(keys), Some(text)) = (values.as_mut(), value) else { return };
         let key = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
         match key {

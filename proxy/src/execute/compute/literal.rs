@@ -1,16 +1,15 @@
-//! Values of a shard's text result as literals of an INSERT on another server. Pure. The
-//! connection that they are written for reads backslashes as escapes and has the time zone
-//! `+00:00`.
+//! Encodes values from a shard's text result as INSERT literals for another server. No I/O. The
+//! target connection must treat backslashes as escapes and use the time zone `+00:00`.
 
 use jiff::Timestamp;
 use shardline_router::plan::Carried;
 
-/// A value that is not what its column's type gives.
+/// A value that is invalid for its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a shard sent a value that its column cannot have")]
+#[error("a shard returned a value that is invalid for its column type")]
 pub(in crate::execute) struct Unfit;
 
-/// Appends a value; None is NULL.
+/// Appends a value as an SQL literal; `None` is NULL.
 pub(crate) fn write(
     carried: Carried,
     value: Option<&[u8]>,
@@ -45,7 +44,7 @@ pub(crate) fn write(
     Ok(())
 }
 
-/// Appends a value as a field of a file whose fields end with tabs and whose lines with line feeds.
+/// Appends a value as a field of a tab-separated, newline-terminated LOAD DATA file.
 pub(super) fn write_field(
     carried: Carried,
     value: Option<&[u8]>,
@@ -91,8 +90,8 @@ fn quoted(value: &[u8], out: &mut Vec<u8>) {
     out.push(b'\'');
 }
 
-/// `UNIX_TIMESTAMP()` of a TIMESTAMP column as that column's value under `+00:00`. A TIMESTAMP
-/// begins after the first moment of 1970, so 0 is its date of zeros.
+/// Converts the `UNIX_TIMESTAMP()` of a TIMESTAMP column to its value in `+00:00`. The TIMESTAMP
+/// range starts after the epoch, so 0 means the zero date.
 fn date_and_time(value: &[u8]) -> Option<String> {
     let text = std::str::from_utf8(value).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));

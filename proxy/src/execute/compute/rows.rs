@@ -1,4 +1,4 @@
-//! Rows on their way into a statement's tables: as INSERTs, or as lines of a file where there are many.
+//! Batches rows for the temporary tables: as INSERTs, or as LOAD DATA lines if there are many.
 
 use super::{
     literal,
@@ -13,11 +13,11 @@ use shardline_model::sql::quote_identifier;
 use shardline_router::plan::Fetch;
 use shardline_wire::{command::Command, row::TextRow};
 
-/// Bytes of rows that are sent as one INSERT or one packet of lines, about.
+/// Approximate size of one INSERT or one packet of lines, in bytes.
 const BATCH_BYTES: usize = 256 * 1024;
 
 impl Scratch {
-    /// Adds a row to the batch. True when the batch is to be sent.
+    /// Adds a row to the batch. Returns true when the batch should be sent.
     pub(super) fn push(&mut self, fetch: &Fetch, row: &Bytes) -> Result<bool, Failure> {
         self.rows += 1;
         self.bytes = self.bytes.saturating_add(row.len());
@@ -52,7 +52,7 @@ impl Scratch {
     }
 
     fn begin_insert(&mut self, fetch: &Fetch) {
-        // A row that matters to two references may come twice.
+        // A row needed by two references to the table may be fetched twice.
         let ignore = if fetch.portions.len() > 1 { "IGNORE " } else { "" };
         let names = fetch.columns.iter().map(|column| quote_identifier(&column.name));
         let names: Vec<String> = names.collect();
@@ -70,23 +70,23 @@ impl Scratch {
             return Ok(());
         };
         Err(SqlError::result_too_large(format!(
-            "the statement needs more than {limit} {what} of several shards on one server; narrow it \
-             by WHERE, or raise limits.{name}"
+            "the cross-shard statement needs more than {limit} {what} on the compute node; \
+             narrow the WHERE clause, or raise limits.{name}"
         ))
         .into())
     }
 
-    /// How many have come.
+    /// Returns the number of rows fetched so far.
     pub(super) fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Whether rows wait to be sent.
+    /// Whether the batch has unsent rows.
     pub(super) fn has_batch(&self) -> bool {
         !self.batch.is_empty()
     }
 
-    /// Asks the server to take a file, where the rows are to be one. It answers with a request for it.
+    /// Sends LOAD DATA, if this table uses it. If true, the server's file request comes next.
     pub(super) async fn begin_lines(&mut self) -> Result<bool, Failure> {
         let Some(load) = self.load.take() else { return Ok(false) };
         let queue = self.connection.response_begins();
@@ -98,7 +98,7 @@ impl Scratch {
         Ok(true)
     }
 
-    /// Sends the batch; the answer to an INSERT before must have been read.
+    /// Sends the batch. The response to any previous INSERT must have been read.
     pub(super) async fn send_batch(&mut self) -> Result<(), Failure> {
         let batch = std::mem::take(&mut self.batch);
         if self.sent == Sent::Lines {
@@ -115,7 +115,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// Ends the file that is being sent, if one is.
+    /// Terminates the LOAD DATA file, if one is being sent.
     pub(super) async fn end_lines(&mut self) -> Result<(), Failure> {
         if self.sent != Sent::Lines {
             return Ok(());

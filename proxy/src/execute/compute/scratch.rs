@@ -1,4 +1,4 @@
-//! The connection on which a statement's tables are made and filled.
+//! The compute node connection on which a statement's temporary tables are created and loaded.
 
 use super::{definition, keys::Order};
 use crate::{
@@ -18,43 +18,43 @@ use shardline_model::{catalog::UniqueKey, id::ShardId, sql::quote_identifier};
 use shardline_router::plan::{Carried, Compute, Fetch, FetchColumn, Groups, Sought, TableName};
 use std::{collections::BTreeMap, time::Instant};
 
-/// From so many rows on it pays to leave out keys that are of no use, and to send a file instead of an INSERT.
+/// Row count from which it pays to drop unused keys and to use LOAD DATA instead of INSERT.
 pub(super) const MANY_ROWS: f64 = 1_000.0;
 
-/// What the connection was sent of a table's rows without having answered.
+/// Rows sent on the connection whose response has not been read yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Sent {
     #[default]
     Nothing,
     Insert,
-    /// Lines of a file, and more may follow.
+    /// Lines of a LOAD DATA file; more may follow.
     Lines,
-    /// The whole file, and how many of its lines must be stored; None where some may be there already.
+    /// The whole file, with the row count that must be stored; `None` if duplicates are possible.
     AllLines(Option<u64>),
 }
 
-/// The connection, and what may still be brought to it.
+/// A compute node connection, its temporary tables, and the limits on what it may receive.
 pub(crate) struct Scratch {
     pub(in crate::execute) connection: PooledConnection,
     name: String,
-    /// The tables that were made, as they are named in statements.
+    /// Quoted names of the temporary tables created so far.
     tables: Vec<String>,
-    /// The INSERT or the lines that are being written; empty between batches.
+    /// The INSERT or lines being built; empty between batches.
     pub(super) batch: Vec<u8>,
     pub(super) sent: Sent,
-    /// Whether it takes files.
+    /// Whether the server accepts LOAD DATA LOCAL.
     takes_files: bool,
-    /// The statement that a file is sent with; None for INSERT.
+    /// The LOAD DATA statement for the current table; `None` to use INSERT.
     pub(super) load: Option<String>,
-    /// The lines of the file, where all of them are new.
+    /// Number of lines in the file; `None` if some may be duplicates.
     pub(super) lines: Option<u64>,
     pub(super) rows: usize,
     pub(super) bytes: usize,
     pub(super) rows_max: usize,
     pub(super) bytes_max: usize,
-    /// When the rows must be there.
+    /// Deadline for loading all rows.
     pub(super) deadline: Instant,
-    /// Its connection broke.
+    /// Whether the connection was lost.
     lost: bool,
 }
 
@@ -79,7 +79,7 @@ impl Scratch {
         }
     }
 
-    /// Whether its server was lost with what was brought there.
+    /// Whether the connection was lost, along with the rows loaded so far.
     pub(super) fn is_lost(&self) -> bool {
         self.lost
     }
@@ -88,8 +88,8 @@ impl Scratch {
         self.connection.shard()
     }
 
-    /// The connection takes values as they are, whatever the session's modes are. `session` has
-    /// the database, without which a connection cannot be once it has one.
+    /// Makes the connection store values unchanged, whatever the session's SQL mode. `session`
+    /// supplies the default database, which a connection cannot unset once it has one.
     pub(in crate::execute) async fn prepare_to_fill(
         &mut self,
         plan: &Compute,
@@ -106,7 +106,7 @@ impl Scratch {
         applied.map_err(|error| self.failure(error))
     }
 
-    /// Makes the table of groups under the session's own state, then takes values for it.
+    /// Creates the table of groups under the session's state, then prepares to load it.
     pub(super) async fn make_groups(
         &mut self,
         groups: &Groups,
@@ -114,7 +114,7 @@ impl Scratch {
     ) -> Result<(), Failure> {
         self.make_in_session(&groups.table, &groups.make, session).await?;
         let mut state = self.filling_state(true, session)?;
-        // Moments come as the session is shown them.
+        // Timestamps arrive in the session's time zone.
         match session.variable("time_zone").cloned() {
             Some(zone) => state.set_variable("time_zone", zone).map_err(unset)?,
             None => state.set_variable_default("time_zone"),
@@ -144,14 +144,14 @@ impl Scratch {
         state.set_privileged(session.is_privileged());
         let mode = match strict {
             true => "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES",
-            // Nobody reads the columns that are left out and have no default; and see takes_strictly.
+            // Omitted columns without a default are never read. See also takes_strictly.
             false => "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES",
         };
         let off = || SqlLiteral::integer(0);
         let mut settings = vec![("sql_mode", text(mode)?), ("time_zone", text("+00:00")?)];
         settings.push(("innodb_strict_mode", off()));
         if self.connection.server_version().contains("MariaDB") {
-            // Columns that are left out have their defaults, which need not be valid.
+            // Omitted columns get their defaults, which may violate CHECK constraints.
             settings.push(("check_constraint_checks", off()));
         }
         for (name, value) in settings {
@@ -160,15 +160,15 @@ impl Scratch {
         Ok(state)
     }
 
-    /// Asks the server how many rows it takes the portions to have: in which order they come depends on it, and
-    /// nothing else.
+    /// Gets the server's row estimate for each scan. Estimates only tune how rows are fetched; they
+    /// never affect the result.
     pub(super) async fn estimate(&mut self, order: &mut Order<'_>) -> Result<(), Failure> {
         let estimated = estimate(&mut self.connection, order).await;
         estimated.map_err(|error| self.failure(error))?;
         self.ask_for_files(order).await
     }
 
-    /// The same where another server has the rows.
+    /// Gets row estimates from `other`, for a compute node that stores no rows.
     pub(super) async fn estimate_by(
         &mut self,
         other: &mut PooledConnection,
@@ -181,15 +181,15 @@ impl Scratch {
             Err(error) => Err(error),
         };
         if let Err(error) = estimated {
-            // The rows come from there: if it is lost, whoever asks for them finds out.
-            tracing::debug!(%error, "a shard does not say how many rows it has");
+            // If the shard is down, the fetch that follows reports it.
+            tracing::debug!(%error, "cannot get a row estimate from a shard");
             other.poison();
         }
         self.ask_for_files(order).await
     }
 
     async fn ask_for_files(&mut self, order: &Order<'_>) -> Result<(), Failure> {
-        // MySQL takes none unless it was told to, and other columns than these have their own ways.
+        // MySQL disables LOAD DATA LOCAL by default. Some column types need INSERT regardless.
         if order.is_long() && self.connection.server_version().contains("MariaDB") {
             let sql = b"SELECT @@GLOBAL.local_infile";
             let answer = self.connection.query_rows(sql, TextLimits::default()).await;
@@ -200,7 +200,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// The rows of a table begin.
+    /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`.
     pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64) {
         let fits = |column: &FetchColumn| column.carried != Carried::Code;
         let as_file = self.takes_files && rows >= MANY_ROWS && fetch.columns.iter().all(fits);
@@ -208,7 +208,7 @@ impl Scratch {
         self.lines = (fetch.portions.len() < 2).then_some(0);
     }
 
-    /// Makes an empty table that is seen in the place of the real one.
+    /// Creates an empty temporary table that shadows the real one.
     pub(in crate::execute) async fn make_table(
         &mut self,
         fetch: &Fetch,
@@ -216,11 +216,11 @@ impl Scratch {
     ) -> Result<(), Failure> {
         let full = full_name(&fetch.table);
         let real = full_name(fetch.stand_in.of.as_ref().unwrap_or(&fetch.table));
-        // MySQL cannot be told to pass over CHECK, and renames no table to one whose constraints have the same names.
+        // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
         if fetch.stand_in.has_periods
             || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
         {
-            let why = SqlError::internal(format!("the definition of {real} cannot be read"));
+            let why = SqlError::internal(format!("cannot read the definition of table {real}"));
             self.make_otherwise(&real, fetch, why).await?;
             return self.made(fetch, full).await;
         }
@@ -252,7 +252,8 @@ impl Scratch {
         self.made(fetch, full).await
     }
 
-    /// Whether the server does this. Aria, which many rows are written to in two thirds of the time, has shorter keys and rows.
+    /// Runs `sql` and returns whether the server accepted it. Used to try Aria, which loads many
+    /// rows in about 2/3 of the time but has lower limits on key and row length.
     async fn tries(&mut self, sql: &str) -> Result<bool, Failure> {
         match self.connection.query_ok(sql.as_bytes()).await {
             Ok(_) => Ok(true),
@@ -261,7 +262,7 @@ impl Scratch {
         }
     }
 
-    /// What ALTER TABLE makes unique ones of the plain indexes of a shard, whose values a global index keeps apart.
+    /// Returns ALTER TABLE clauses that make keys unique if a global index enforces that.
     fn over_shards(&self, fetch: &Fetch) -> String {
         let there = if self.reads_once() { "" } else { "IF EXISTS " };
         let key = |key: &UniqueKey| {
@@ -273,7 +274,7 @@ impl Scratch {
         fetch.unique.iter().map(key).collect()
     }
 
-    /// What ALTER TABLE leaves out the keys with that no comparison can use and that the answer does not tell of.
+    /// Returns ALTER TABLE clauses that drop keys unused by comparisons and by result metadata.
     async fn useless_keys(&mut self, table: &str, sought: &[Sought]) -> Result<String, Failure> {
         let sql = format!("SHOW INDEX FROM {table}");
         let answer = self.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
@@ -293,7 +294,7 @@ impl Scratch {
                 keys.entry(text(key).unwrap_or_default()).or_default().push(text(column));
             }
         }
-        // An expression instead of a column may be anything.
+        // An index on an expression may be used by anything.
         let is_used = |columns: &Vec<Option<String>>| {
             let mut columns = columns.iter().enumerate();
             columns.any(|(place, column)| {
@@ -307,7 +308,7 @@ impl Scratch {
         Ok(useless.map(|(name, _)| format!(", DROP KEY {}", quote_identifier(name))).collect())
     }
 
-    /// The same by this statement.
+    /// Creates the temporary table with the given CREATE statement.
     pub(super) async fn make_as(&mut self, fetch: &Fetch, make: &str) -> Result<(), Failure> {
         self.run(make).await?;
         self.made(fetch, full_name(&fetch.table)).await
@@ -329,7 +330,7 @@ impl Scratch {
         if fetch.locked && !(fetch.unique.is_empty() && fetch.stand_in.searches.is_empty()) {
             self.reopen(&fetch.table).await?;
         }
-        // The server may have another definition by now than the plan.
+        // The table definition may have changed since the statement was planned.
         let sql = format!("SELECT * FROM {full} LIMIT 0");
         let answer = self.connection.query_rows(sql.as_bytes(), TextLimits::default()).await;
         let shown = answer.map_err(|error| self.failure(error))?.columns;
@@ -338,14 +339,14 @@ impl Scratch {
             true => {}
             false => {
                 let reason = format!("table '{}' is being altered", fetch.table.table);
-                return Err(SqlError::not_supported(reason, "send the statement again").into());
+                return Err(SqlError::not_supported(reason, "retry the statement").into());
             }
         }
         Ok(())
     }
 
-    /// After ALTER TABLE, MariaDB gives a temporary table's columns no computed defaults and no ON UPDATE until it opens the table anew,
-    /// which a second reference makes it do.
+    /// Makes MariaDB reopen a temporary table by referencing it twice. After ALTER TABLE, computed
+    /// defaults and ON UPDATE do not apply until the table is reopened.
     pub(in crate::execute) async fn reopen(&mut self, table: &TableName) -> Result<(), Failure> {
         if self.reads_once() {
             return Ok(());
@@ -354,12 +355,12 @@ impl Scratch {
         self.run(&format!("DO EXISTS (SELECT 1 FROM {name} a, {name} b WHERE FALSE)")).await
     }
 
-    /// Whether its server cannot read a temporary table twice in one statement.
+    /// Whether the server cannot reference a temporary table twice in one statement (MySQL).
     fn reads_once(&self) -> bool {
         !self.connection.server_version().contains("MariaDB")
     }
 
-    /// The text that its server can run.
+    /// Returns the statement to send, with self-joins rewritten if the server needs that.
     pub(in crate::execute) fn outgoing<'a>(
         &self,
         plan: &'a Compute,
@@ -371,7 +372,7 @@ impl Scratch {
         }
     }
 
-    /// Makes what is made of the tables that are filled: the copies that this text reads, and views.
+    /// Creates the tables derived from the loaded ones: self-join copies and materialized views.
     pub(in crate::execute) async fn derive(
         &mut self,
         plan: &Compute,
@@ -383,7 +384,7 @@ impl Scratch {
             }
         }
         for (view, select) in &plan.views {
-            // What a query warns of would end a statement that stores it.
+            // IGNORE: what is a warning in a query would be an error when storing its rows.
             let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS {select}", full_name(view));
             let mut making = session.clone();
             making.set_names(session.names().with_utf8_client());
@@ -402,7 +403,7 @@ impl Scratch {
         self.run(&format!("INSERT INTO {full} ({names}) SELECT {names} FROM {from}")).await
     }
 
-    /// Makes one more table, of which no statement of the client's knows.
+    /// Runs `statements` to create an internal temporary table, and registers it for cleanup.
     pub(in crate::execute) async fn keep(
         &mut self,
         name: String,
@@ -415,7 +416,7 @@ impl Scratch {
         Ok(())
     }
 
-    /// Makes a table that cannot be made as it is; `why` says that.
+    /// Creates the table from a rewritten definition. Fails with `why` if there is none.
     async fn make_otherwise(
         &mut self,
         real: &str,
@@ -434,7 +435,7 @@ impl Scratch {
         }
     }
 
-    /// What SHOW CREATE TABLE says; empty where that is no UTF-8.
+    /// Returns the output of SHOW CREATE TABLE, or an empty string if it is not UTF-8.
     async fn definition(&mut self, table: &str) -> Result<String, Failure> {
         let show = format!("SHOW CREATE TABLE {table}");
         let answer = self.connection.query_rows(show.as_bytes(), TextLimits::default()).await;
@@ -448,8 +449,8 @@ impl Scratch {
         done.map(|_| ()).map_err(|error| self.failure(error))
     }
 
-    /// What a failure of the connection means to the client. It has nothing to do with the
-    /// transaction, which is on other connections.
+    /// Poisons the connection and converts its error for the client. The session's transaction runs
+    /// on other connections and is unaffected.
     pub(in crate::execute) fn failure(&mut self, error: impl Into<BackendFailure>) -> Failure {
         self.connection.poison();
         match error.into() {
@@ -461,18 +462,18 @@ impl Scratch {
         }
     }
 
-    /// Takes the tables away, so that the connection may serve others.
+    /// Drops the temporary tables and returns the connection to the pool.
     pub(in crate::execute) async fn clear(self) {
         drop(self.into_connection().await);
     }
 
-    /// The same; None where the connection is closed instead.
+    /// Drops the temporary tables and returns the connection; `None` if it had to be closed.
     pub(super) async fn into_connection(mut self) -> Option<PooledConnection> {
         if !self.tables.is_empty() {
             let drop = format!("DROP TEMPORARY TABLE {}", self.tables.join(","));
             let dropped: Result<_, BackendError> = self.connection.query_ok(drop.as_bytes()).await;
             if let Err(error) = dropped {
-                tracing::debug!(%error, "cannot drop temporary tables; their connection is closed");
+                tracing::debug!(%error, "cannot drop temporary tables; closing their connection");
                 self.give_up();
                 return None;
             }
@@ -487,13 +488,13 @@ impl Scratch {
     }
 }
 
-/// Whether a server takes every value that these columns may have in strict modes too. An ENUM may have one that is none of
-/// its own, number 0, which only other modes store.
+/// Whether every value of these columns can be stored in strict SQL mode. An ENUM may hold the
+/// error value (index 0), which only non-strict modes store.
 pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
     columns.iter().all(|column| column.carried != Carried::Code)
 }
 
-/// What a server expects of each portion.
+/// Records the server's row estimate for each pending scan.
 async fn estimate(
     connection: &mut PooledConnection,
     order: &mut Order<'_>,
@@ -508,7 +509,7 @@ async fn estimate(
     Ok(())
 }
 
-/// How many rows a server expects to look at for a query of one table.
+/// Returns EXPLAIN's row estimate for a single-table query.
 pub(crate) async fn expected_rows(
     connection: &mut PooledConnection,
     query: &[u8],
@@ -517,11 +518,11 @@ pub(crate) async fn expected_rows(
         connection.query_rows(&[b"EXPLAIN ", query].concat(), TextLimits::default()).await?;
     let rows = answer.columns.iter().position(|column| column.name.as_ref() == b"rows");
     let told = answer.rows.first().zip(rows).and_then(|(row, at)| row.get(at)?.as_ref());
-    // Nothing is told where it sees that there are none.
+    // The estimate is NULL when the optimizer knows that no rows match.
     Ok(told.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok()).unwrap_or(0.0))
 }
 
-/// The statement that takes a file with the rows of a table.
+/// Returns the LOAD DATA statement for a table.
 fn load_sql(fetch: &Fetch) -> String {
     let names = fetch.columns.iter().map(|column| quote_identifier(&column.name));
     let names: Vec<String> = names.collect();
@@ -541,19 +542,19 @@ fn text(value: &str) -> Result<SqlLiteral, SqlError> {
 }
 
 pub(crate) fn unreadable() -> Failure {
-    SqlError::internal("a shard sent a row of another shape than was asked for").into()
+    SqlError::internal("a shard returned a row in an unexpected format").into()
 }
 
-/// A table of which a server can have no temporary copy.
+/// Converts a server's failure to create a temporary copy of a table into error 1235.
 fn uncopied(table: &TableName, failure: Failure) -> Failure {
     match failure {
         Failure::Sql(error) if error.is_from_server() => SqlError::not_supported(
             format!(
-                "table '{}' cannot be copied for a statement on several shards: {}",
+                "cannot create a temporary copy of table '{}' for a cross-shard statement: {}",
                 table.table,
                 error.message_text()
             ),
-            "give the shard key a value in WHERE, so that one shard answers",
+            "add a shard key value to the WHERE clause so that the statement runs on one shard",
         )
         .into(),
         other => other,

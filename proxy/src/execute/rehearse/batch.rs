@@ -1,4 +1,4 @@
-//! The text of what is written on one shard: rows by their keys, many in a statement. Pure.
+//! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
 use super::super::compute::literal;
 use crate::{cluster::schema::full_name, error::SqlError};
@@ -6,21 +6,21 @@ use data_encoding::HEXLOWER;
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::{Carried, FetchColumn, KeyColumn, Outcome};
 
-/// What is done with rows.
+/// The kind of row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// They are deleted.
+    /// Rows are deleted.
     Gone,
-    /// Their other columns change.
+    /// Non-key columns are updated.
     Changed,
-    /// They are added.
+    /// Rows are inserted.
     New,
 }
 
-/// Rows of one DELETE at most: each is a condition of its own.
+/// Maximum number of rows per DELETE; each row adds one condition.
 const DELETED_MAX: u64 = 200;
 
-/// A statement that is being written.
+/// A statement under construction.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
     pub(super) sql: Vec<u8>,
@@ -28,7 +28,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds a row; `values` begins behind the shard's number.
+    /// Adds a row. `values` starts after the shard id.
     pub(super) fn push(
         &mut self,
         step: Step,
@@ -65,12 +65,12 @@ impl Batch {
         }
     }
 
-    /// Whether it has as many rows as it may.
+    /// Whether the batch has reached its row limit.
     pub(super) fn is_full(&self, step: Step) -> bool {
         step == Step::Gone && self.rows >= DELETED_MAX
     }
 
-    /// The statement's text.
+    /// Returns the complete statement.
     pub(super) fn finish(mut self, step: Step, outcome: &Outcome) -> Vec<u8> {
         if step == Step::Changed {
             let is_key = |name: &str| outcome.key.iter().any(|key| key.column.name == name);
@@ -90,7 +90,7 @@ impl Batch {
     }
 }
 
-/// Appends what is true for the row with these values of its key, in parentheses.
+/// Appends a parenthesized condition that matches the row with these key values.
 pub(super) fn condition(
     keys: &[KeyColumn],
     values: &mut dyn Iterator<Item = Option<&[u8]>>,
@@ -112,8 +112,8 @@ fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Resu
     written.map_err(|error| SqlError::internal(error.to_string()))
 }
 
-/// A value that is compared with its column: text is of the column's character set, so that the
-/// column's collation compares it.
+/// Appends a key value for comparison. Strings get the column's character set, so that the column's
+/// collation applies.
 fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
     let (Carried::Bytes, Some(charset), Some(bytes)) = (key.column.carried, &key.charset, value)
     else {
@@ -132,5 +132,5 @@ fn next<'r>(
 }
 
 fn unreadable() -> SqlError {
-    SqlError::internal("a server sent a row of another shape than was asked for")
+    SqlError::internal("a server returned a row in an unexpected format")
 }

@@ -1,5 +1,5 @@
-//! Global indexes follow what shards change by themselves: what the indexes have of the rows is read before, with
-//! locks, and again afterwards; the difference is written in the same transaction.
+//! Global index maintenance for pushed-down writes. The indexed columns are read with locks before
+//! the write and again after it; the difference is applied in the same transaction.
 
 use super::{
     batch::{Batch, Step, condition},
@@ -15,20 +15,20 @@ use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{Follow, ShardStatement, Write};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an index has of a table's row: the number of its own shard, then its columns.
+/// An index entry: the id of the shard that owns it, then its columns.
 type Row = Vec<Option<Bytes>>;
 
-/// Rows whose index entries one statement changes.
+/// Limits on the index entries that one statement may change.
 const LIMITS: TextLimits = TextLimits { rows_max: usize::MAX, bytes_max: 64 << 20 };
-/// Rows that are read again at once.
+/// Maximum number of rows re-read per query.
 const AGAIN_MAX: usize = 500;
 
-/// The rows of one index, with the shards that have the table's own.
+/// The entries of one index, each with the shard that stores its base table row.
 #[derive(Default)]
 pub(in crate::execute) struct Found(Vec<(ShardId, Row)>);
 
 impl Executor {
-    /// What the indexes have of the rows that a statement is about to change.
+    /// Reads the index entries of the rows that a statement is about to change.
     pub(in crate::execute) async fn found_before(
         &mut self,
         plan: &Write,
@@ -49,7 +49,7 @@ impl Executor {
         Ok(found)
     }
 
-    /// Changes an index as the rows have changed.
+    /// Updates an index with the difference between `before` and the current rows.
     pub(in crate::execute) async fn change_index(
         &mut self,
         follow: &Follow,
@@ -112,7 +112,7 @@ impl Executor {
     }
 }
 
-/// The queries for the same rows, by their primary key.
+/// Builds the queries that re-read the same rows by primary key.
 fn again(follow: &Follow, head: &str, before: &Found) -> Result<Vec<ShardStatement>, SqlError> {
     let mut apart: BTreeMap<ShardId, Vec<&Row>> = BTreeMap::new();
     for (shard, row) in &before.0 {

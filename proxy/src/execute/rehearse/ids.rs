@@ -1,5 +1,5 @@
-//! The ids of new rows: they are the cluster's, or those of the one server that has the table.
-//! How many a statement needs is known when it has run, so it runs once for that alone.
+//! AUTO_INCREMENT values for staged writes, from the cluster's sequence or from the one server that
+//! stores the table. The statement first runs once just to count the ids that it needs.
 
 use super::super::{
     compute::{
@@ -19,16 +19,16 @@ use shardline_router::plan::{FilledIds, InsertId, Outcome, Rehearsal};
 use shardline_wire::relay::End;
 use std::ops::Range;
 
-/// What the servers say of a statement's rows begins with it.
+/// Prefix of the row count in an OK packet's info string.
 const RECORDS: &str = "Records: ";
 
-/// The outcome that has ids, and those.
+/// Returns the outcome that has AUTO_INCREMENT ids, with those ids.
 fn filled(plan: &Rehearsal) -> Option<(&Outcome, &FilledIds)> {
     plan.outcomes.iter().find_map(|outcome| Some((outcome, outcome.ids.as_ref()?)))
 }
 
 impl Executor {
-    /// Sees to it that new rows get ids that are free. None when no row is new.
+    /// Reserves ids for the new rows. Returns `None` if no ids are needed.
     pub(super) async fn number_rows(
         &mut self,
         scratch: &mut Scratch,
@@ -40,8 +40,9 @@ impl Executor {
         };
         if run.traits.assigns_variables {
             return Err(SqlError::not_supported(
-                "a statement that needs generated ids on several shards assigns user variables",
-                "SET the variables before it",
+                "a cross-shard statement cannot both generate AUTO_INCREMENT values and assign \
+                 user variables",
+                "SET the variables in a separate statement first",
             )
             .into());
         }
@@ -54,7 +55,9 @@ impl Executor {
             Some(next) => {
                 let rows = self.ask_branch(next.shard, &next.sql).await?;
                 let first = number(rows.first().and_then(|row| row.first()));
-                let first = first.ok_or_else(|| SqlError::internal("a server named no id"))?;
+                let first = first.ok_or_else(|| {
+                    SqlError::internal("a server did not return the next AUTO_INCREMENT value")
+                })?;
                 first..first.saturating_add(count)
             }
         };
@@ -65,7 +68,7 @@ impl Executor {
         Ok(Some(range))
     }
 
-    /// How many ids the statement may take. 0 when it fails: it will fail again.
+    /// Returns how many ids the statement may use; 0 if it fails, because it will fail again.
     async fn count_new(
         &mut self,
         scratch: &mut Scratch,
@@ -81,14 +84,14 @@ impl Executor {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
             if drained.is_err() {
                 return Err(scratch.failure(crate::error::failure::BackendFailure::Lost(
-                    "its answer broke off".into(),
+                    "the response was cut off".into(),
                 )));
             }
             1
         } else {
             match self.read_ok_watched(&mut scratch.connection).await {
                 Ok(Ok(ok)) => records(&ok.info),
-                // The same is said again when it runs for its effect.
+                // The real run reports the same error.
                 Ok(Err(_)) => 0,
                 Err(WatchFailure::Backend(failure)) => return Err(scratch.failure(failure)),
                 Err(WatchFailure::Client(lost)) => return Err(lost.into()),
@@ -99,7 +102,7 @@ impl Executor {
         let rows = asked.await.map_err(|error| scratch.failure(error))?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
         let ended = scratch.connection.query_ok(b"ROLLBACK").await;
-        // Its engine has no transactions.
+        // A warning means that the storage engine is nontransactional.
         if ended.map_err(|error| scratch.failure(error))?.warnings > 0 {
             for sql in &ids.restore {
                 scratch.run(sql).await?;
@@ -108,7 +111,8 @@ impl Executor {
         Ok(new.max(tried))
     }
 
-    /// Checks the ids that were given, and what they mean to the cluster's sequence.
+    /// Validates explicit ids, advances the cluster's sequence past them, and returns the insert
+    /// id.
     pub(super) async fn check_ids(
         &mut self,
         scratch: &mut Scratch,
@@ -116,7 +120,7 @@ impl Executor {
         range: Option<Range<u64>>,
         end: &End,
     ) -> Result<InsertId, Failure> {
-        // Without generated ids, one that the server tells is that of LAST_INSERT_ID(expr).
+        // Without generated ids, an insert id from the server comes from LAST_INSERT_ID(expr).
         let Some((outcome, ids)) = filled(plan) else { return Ok(InsertId::FromServer) };
         let range = range.unwrap_or(0..0);
         let sql = ids.given.replace("{first}", &range.start.to_string());
@@ -130,12 +134,12 @@ impl Executor {
             if ids.only_generated {
                 return Err(SqlError::not_supported(
                     format!(
-                        "an explicit value for '{}', whose uniqueness over the shards only the \
-                         cluster's sequence keeps",
+                        "cannot use an explicit value for column '{}': only the cluster's \
+                         sequence keeps it unique across shards",
                         ids.column
                     ),
-                    "leave the column out, or SET shardline_allow_explicit_ids = 1 and vouch for \
-                     unique values",
+                    "omit the column, or SET shardline_allow_explicit_ids = 1 and ensure that \
+                     the values are unique",
                 )
                 .into());
             }
@@ -160,7 +164,7 @@ fn number(value: Option<&Option<bytes::Bytes>>) -> Option<u64> {
     std::str::from_utf8(value?.as_deref()?).ok()?.parse().ok()
 }
 
-/// How many rows a statement had, of which nothing is said when it was one.
+/// Parses the row count from an info string, which servers omit for a single row.
 fn records(info: &[u8]) -> u64 {
     let text = std::str::from_utf8(info).unwrap_or_default();
     let count = text.strip_prefix(RECORDS).and_then(|rest| rest.split(' ').next());

@@ -1,6 +1,6 @@
-//! What a statement has made of the copies is written on the shards: rows that are gone first, so
-//! that others may have their keys. Rows are read from the one server while they are written on the
-//! others; of each shard one statement's text is kept.
+//! Applies a staged write's row changes to the shards. Deletes go first, so that other rows can
+//! reuse their keys. Rows are streamed from the compute node while the shards are written; at most
+//! one statement per shard is buffered.
 
 use super::{
     super::{
@@ -25,15 +25,15 @@ use shardline_router::{
 use shardline_wire::row::TextRow;
 use std::collections::BTreeMap;
 
-/// Bytes of statements that are kept before they are sent, about.
+/// Approximate bytes of statements buffered before they are sent.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// What a stored row has in any session.
+/// An SQL mode that stores row values unchanged, whatever the session's mode.
 const SQL_MODE: &str = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES";
 
 type Batches = BTreeMap<ShardId, Batch>;
 
-/// A statement that writes in several steps.
+/// The state of a statement that writes in several steps.
 pub(super) struct Writing<'a> {
     pub(super) note: &'a Note,
     pub(super) steps: &'a mut Steps,
@@ -46,7 +46,7 @@ impl Applying<'_> {
 }
 
 impl Executor {
-    /// Writes all outcomes on the shards, of a statement that has affected so many copies.
+    /// Applies all row changes to the shards. `affected` is the compute node's affected-row count.
     pub(super) async fn apply_outcomes(
         &mut self,
         applying: &mut Applying<'_>,
@@ -60,7 +60,7 @@ impl Executor {
         applied
     }
 
-    /// Lets statements store values as they are written; the session's own state.
+    /// Switches to a state that stores values unchanged, and returns the previous state.
     pub(super) fn begin_writing(&mut self, strict: bool) -> Result<SessionState, Failure> {
         let writing = self.writing_state(strict)?;
         Ok(std::mem::replace(&mut self.state, writing))
@@ -71,7 +71,7 @@ impl Executor {
         self.state = own;
     }
 
-    /// The session's state in which values are stored as they are written.
+    /// Returns the session state, adjusted so that values are stored unchanged.
     fn writing_state(&self, strict: bool) -> Result<SessionState, Failure> {
         let mut state = self.state.clone();
         state.set_names(Names::utf8mb4());
@@ -117,14 +117,14 @@ impl Executor {
                 }
             }
         }
-        // REPLACE deletes a row also where the new one has the same keys.
+        // REPLACE also deletes a row when the new one has the same keys.
         match outcomes.first().filter(|target| target.replaces() && affected != added_or_deleted) {
-            Some(target) => self.refuse_parent(target, "are replaced").await,
+            Some(target) => self.refuse_parent(target, "replace rows").await,
             None => Ok(()),
         }
     }
 
-    /// Writes the rows of one query; how many they are.
+    /// Applies the rows that one query returns, and returns their count.
     async fn apply(
         &mut self,
         applying: &mut Applying<'_>,
@@ -140,9 +140,9 @@ impl Executor {
         loop {
             let row = next_row(&mut scratch.connection).await;
             let Some(row) = row.map_err(|failure| scratch.failure(failure))? else { break };
-            // For a server it is the same row; here it is deleted and added.
+            // A single server would update this row; here it is deleted and reinserted.
             if rows == 0 && step == Step::Gone && outcome.moves {
-                self.refuse_parent(outcome, "get other keys").await?;
+                self.refuse_parent(outcome, "change the key of rows").await?;
             }
             rows += 1;
             for shard in owners(outcome, &row)? {
@@ -162,7 +162,7 @@ impl Executor {
         Ok(rows)
     }
 
-    /// Copies have no children, which a server would look after. `what` has happened to rows.
+    /// Fails if a foreign key references the table: the copies have no child rows to check.
     async fn refuse_parent(&mut self, outcome: &Outcome, what: &str) -> Result<(), Failure> {
         let keys = "REFERENTIAL_CONSTRAINTS WHERE @@foreign_key_checks";
         if !self
@@ -173,15 +173,16 @@ impl Executor {
         }
         Err(SqlError::not_supported(
             format!(
-                "rows of '{}' {what} on several shards, and a foreign key refers to it",
+                "table '{}' is referenced by a foreign key, so a cross-shard statement cannot \
+                 {what} in it",
                 outcome.table.table
             ),
-            "give the shard key a value, or write a DELETE and an INSERT",
+            "specify a shard key value, or use a DELETE followed by an INSERT",
         )
         .into())
     }
 
-    /// Whether these rows of `information_schema` name the table, in columns for its database and its name.
+    /// Whether the `information_schema` rows list the table in the given schema and name columns.
     async fn is_listed(
         &mut self,
         outcome: &Outcome,
@@ -231,7 +232,7 @@ impl Executor {
             let mut parts = done.iter().zip(&expected);
             parts.all(|(ok, rows)| (rows * least..=rows * most).contains(&ok.affected_rows))
         };
-        // Such a table may get one more row for each.
+        // A system-versioned table may report one extra affected row per update.
         let versioned = "TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
         let as_expected = is_each(each)
             || step == Step::Changed
@@ -240,7 +241,7 @@ impl Executor {
         match as_expected {
             true => Ok(()),
             false => Err(SqlError::internal(format!(
-                "rows of '{}' are not what they were when they were locked",
+                "rows of table '{}' changed unexpectedly after they were locked",
                 outcome.table.table
             ))
             .into()),
@@ -248,7 +249,7 @@ impl Executor {
     }
 }
 
-/// Where a row is written.
+/// Returns the shards that a row must be written to.
 fn owners(outcome: &Outcome, row: &Bytes) -> Result<Vec<ShardId>, SqlError> {
     let number = TextRow::new(row).next().and_then(Result::ok).flatten();
     let number = number.and_then(|text| std::str::from_utf8(text).ok()?.parse::<i64>().ok());
@@ -258,7 +259,7 @@ fn owners(outcome: &Outcome, row: &Bytes) -> Result<Vec<ShardId>, SqlError> {
             let shard = u32::try_from(number).map(ShardId);
             let known = shard.ok().filter(|shard| outcome.shards.contains(shard));
             known.map(|shard| vec![shard]).ok_or_else(|| {
-                SqlError::internal("a server names a shard that the table is not on")
+                SqlError::internal("a server mapped a row to a shard that does not store the table")
             })
         }
         Some(_) | None => Err(SqlError::no_owner(&outcome.table.table)),

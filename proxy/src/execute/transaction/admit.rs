@@ -1,5 +1,5 @@
-//! Commits behind a barrier: those that were not asked for before it came wait until it is over, and so
-//! do `strict` reads, which see to barriers of their own or see one shard alone.
+//! Admission control for commit barriers. Commits requested after a barrier was raised wait until
+//! it is lifted. So do single-shard `strict` reads; cross-shard ones raise their own barrier.
 
 use crate::{
     cluster::context::Shared,
@@ -14,16 +14,16 @@ use shardline_txn_driver::hold::{HeldTooLong, barrier};
 use std::sync::Arc;
 use tokio::sync::RwLockReadGuard;
 
-/// Barriers in a row that a schema change waits for.
+/// Maximum number of consecutive barriers that a schema change waits for.
 const SCHEMA_CHANGE_WAITS_MAX: usize = 16;
 
 impl Executor {
-    /// Waits until no barrier stands. What is begun then was asked for before the next one.
+    /// Waits until no barrier is up. Work started then counts as requested before the next one.
     pub(crate) async fn until_admitted(&mut self) -> Result<(), Failure> {
         self.admitted().await?.map_err(|too_long| SqlError::held_up(text(too_long)).into())
     }
 
-    /// The same for a COMMIT: an error means that there must be a rollback.
+    /// Waits for the barrier before a COMMIT. On error the caller must roll back.
     pub(super) async fn admit_commit(&mut self) -> Result<(), Failure> {
         if self.catalog().barrier.is_none() {
             return Ok(());
@@ -37,8 +37,8 @@ impl Executor {
         self.watched(distributed.wait_while(barrier)).await
     }
 
-    /// The right to begin a job that changes a table, which no barrier meets in the middle: until it is given back
-    /// this proxy says of none that it follows it.
+    /// Takes the guard needed to start a job that changes a table. This proxy acknowledges no
+    /// barrier while the guard is held, so a barrier never sees the job half started.
     pub(crate) async fn begin_schema_change<'a>(
         &mut self,
         shared: &'a Shared,
@@ -55,8 +55,7 @@ impl Executor {
         Err(SqlError::held_up(text(HeldTooLong::Still)).into())
     }
 
-    /// Waits for something that is not the session's own, unless the statement is killed or the
-    /// client goes away.
+    /// Awaits an external event, unless the statement is killed or the client disconnects.
     pub(crate) async fn watched<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, Failure> {
         tokio::pin!(wait);
         tokio::select! {
@@ -74,7 +73,7 @@ impl Executor {
 
 fn text(too_long: HeldTooLong) -> &'static str {
     match too_long {
-        HeldTooLong::Still => "a commit barrier that does not end",
-        HeldTooLong::TooMany => "a commit barrier, as too many others do",
+        HeldTooLong::Still => "a commit barrier that was not lifted in time",
+        HeldTooLong::TooMany => "a commit barrier (too many statements are already waiting)",
     }
 }

@@ -1,5 +1,5 @@
-//! The backend connections of a session: taken from the pools, brought into the
-//! session's state and transaction, held while they are a part of it, and given back.
+//! A session's backend connections: checks them out of the pools, applies the session's state and
+//! transaction to them, holds them while they are branches, and returns them.
 
 use super::{Access, Answer, Finish, Next, Verb};
 use crate::{
@@ -26,7 +26,7 @@ use std::{sync::Weak, time::Instant};
 #[derive(Default)]
 pub(crate) struct Branches {
     held: SmallVec<[PooledConnection; 2]>,
-    /// What one of them was opened with beyond the limit.
+    /// The pass, if any, that let one of these connections exceed the pool limit.
     pass: Weak<Pass>,
 }
 
@@ -45,26 +45,26 @@ impl Branches {
         self.held.push(connection);
     }
 
-    /// Where they are.
+    /// Returns the shard and server thread id of each held connection.
     pub(crate) fn places(&self) -> Places {
         let place = |one: &PooledConnection| Place { shard: one.shard(), thread: one.thread_id() };
         self.held.iter().map(place).collect()
     }
 
-    /// Gives everything up: what is not clean is closed.
+    /// Releases all connections. Those that are not clean are closed.
     pub(crate) fn clear(&mut self) {
         self.held.clear();
     }
 }
 
-/// How many answers come before a statement's own.
+/// The number of responses that precede the statement's own.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Entry {
     preamble: usize,
 }
 
 impl Executor {
-    /// A connection to the shard: the transaction's own, or one of the pool.
+    /// Returns the transaction's connection to the shard, or checks one out of the pool.
     pub(crate) async fn connection(&mut self, shard: ShardId) -> Result<PooledConnection, Failure> {
         if let Some(held) = self.branches.take(shard) {
             return Ok(held);
@@ -76,14 +76,15 @@ impl Executor {
             return Err(self.temporary_lost(shard));
         }
         if self.temporary.is_lent(shard) {
-            let what = "a statement needs the connection of its temporary tables twice at once";
-            let instead = "bring one part of it into a temporary table first";
+            let what =
+                "the statement needs the connection that holds its temporary tables twice at once";
+            let instead = "store one part of the query in a temporary table first";
             return Err(SqlError::not_supported(what, instead).into());
         }
         self.connection_aside(shard).await
     }
 
-    /// A connection to the shard that is none of the transaction's.
+    /// Checks out a connection to the shard that is not part of the transaction.
     pub(crate) async fn connection_aside(
         &mut self,
         shard: ShardId,
@@ -127,7 +128,7 @@ impl Executor {
         }
         let home = pools.home(shard);
         if taken.is_err() && home != shard {
-            // A replica is never needed.
+            // The replica is unavailable: fall back to the primary.
             self.seen.ask_primary();
             return Box::pin(self.connection_aside(home)).await;
         }
@@ -139,8 +140,8 @@ impl Executor {
         })
     }
 
-    /// Queues what must come before a statement on the connection: the session's state,
-    /// BEGIN and savepoints. `text` is what follows of the client's own, if anything.
+    /// Queues what must precede a statement on the connection: session state, BEGIN and savepoints.
+    /// `text` is the client's SQL that follows, if any.
     pub(crate) async fn queue_entry(
         &mut self,
         connection: &mut BackendConnection,
@@ -148,15 +149,15 @@ impl Executor {
         text: &[u8],
     ) -> Result<Entry, BackendFailure> {
         if !connection.wire().buffered().is_empty() {
-            // Whatever it is, it would be taken for the answer to this statement.
+            // Unread bytes would be mistaken for this statement's response.
             connection.poison();
-            return Err(BackendFailure::Lost("the server spoke out of turn".into()));
+            return Err(BackendFailure::Lost("the server sent unsolicited data".into()));
         }
         self.enter(connection.shard(), connection.thread_id());
         connection.expect(text).await?;
         connection.queue_restore(&self.state)?;
-        // A write outside a transaction cannot be taken back, so it does not leave before
-        // the state is known to be applied. With BEGIN between them it can.
+        // An autocommit write cannot be rolled back, so it is sent only once the state is known to
+        // be applied. After a BEGIN it can be pipelined.
         let undoable = self.transaction.is_explicit();
         if connection.is_restoring() && access.writes && !undoable {
             Box::pin(async {
@@ -183,8 +184,7 @@ impl Executor {
         entry.preamble += 1;
     }
 
-    /// Reads the answers to what [`Session::queue_entry`] queued. The statement's own
-    /// answer is next.
+    /// Reads the responses to what [`Session::queue_entry`] queued. The statement's own is next.
     pub(crate) async fn read_entry(
         &mut self,
         connection: &mut BackendConnection,
@@ -206,7 +206,7 @@ impl Executor {
         connection.finish_restore().await?;
         for _ in 0..entry.preamble {
             if let Err(error) = read_ok(connection).await? {
-                // The statement was sent behind it; closing the connection undoes it.
+                // The statement is already pipelined; closing the connection rolls it back.
                 connection.poison();
                 return Err(BackendFailure::Told(error));
             }
@@ -215,7 +215,7 @@ impl Executor {
         Ok(())
     }
 
-    /// A statement's answer was read to its end: the connection is held, or goes back.
+    /// Holds or releases the connection once a statement's response is fully read.
     pub(crate) async fn leave(
         &mut self,
         mut connection: PooledConnection,
@@ -224,22 +224,22 @@ impl Executor {
     ) -> Result<(), Failure> {
         let shard = connection.shard();
         if connection.is_broken() {
-            // What came before the statement was refused, and the statement is on its way
-            // all the same: only closing the connection takes it back.
+            // The preamble failed, but the statement was already pipelined behind it: only closing
+            // the connection rolls it back.
             let name = self.shard_name(shard);
             drop(connection);
             return match self.transaction.lost(shard) {
                 Some(finish) => {
                     // A failure closes the connection, which rolls back too.
                     let _ = Box::pin(self.finish(finish)).await;
-                    let reason = "it did not take the session's settings";
+                    let reason = "the server rejected the session's settings";
                     Err(SqlError::transaction_lost(&name, reason).into())
                 }
                 None => Ok(()),
             };
         }
         if failed && self.transaction.is_transactional() {
-            // An ERR packet has no status flags: ask whether the transaction still lives.
+            // An ERR packet has no status flags: check whether the transaction is still open.
             if let Err(error) = Box::pin(connection.ping()).await {
                 return Err(Box::pin(self.lost(shard, access, error)).await);
             }
@@ -256,7 +256,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Gives a connection back that ran no statement of the client's.
+    /// Holds or releases a connection that ran no client statement.
     pub(crate) fn hold_or_release(&mut self, connection: PooledConnection) {
         let shard = connection.shard();
         let is_branch = self.transaction.is_branch(shard);
@@ -266,8 +266,8 @@ impl Executor {
         }
     }
 
-    /// A connection broke during a statement: what the client is told. The other branches
-    /// of its transaction are rolled back.
+    /// Handles a connection lost during a statement: rolls back the transaction's other branches
+    /// and returns the error for the client.
     pub(crate) async fn lost(
         &mut self,
         shard: ShardId,
@@ -281,12 +281,11 @@ impl Executor {
         let name = self.shard_name(shard);
         match self.transaction.lost(shard) {
             Some(finish) => {
-                // Rolling back what is left: a failure there closes the connection, which
-                // rolls back too.
+                // If this rollback fails, the connection is closed, which rolls back too.
                 let _ = self.finish(finish).await;
                 SqlError::transaction_lost(&name, &reason).into()
             }
-            // The branch had only just been sent its BEGIN: nothing of it was committed.
+            // The branch had only just been sent BEGIN, so nothing was committed.
             None if self.transaction.is_explicit() => {
                 let finish = self.transaction.finish(Verb::Rollback, super::Chain::No);
                 let _ = self.finish(finish).await;
@@ -296,7 +295,7 @@ impl Executor {
         }
     }
 
-    /// COMMIT or ROLLBACK on all branches; the written ones decide the answer.
+    /// Commits or rolls back all branches. The written branches determine the result.
     pub(crate) async fn finish(&mut self, finish: Finish) -> Result<(), Failure> {
         let written = std::mem::take(&mut self.written);
         let temporary = self.temporary.is_among(&finish.writers);
@@ -306,7 +305,7 @@ impl Executor {
             Verb::Rollback => self.finish_plainly(&finish).await,
         };
         if temporary && finished.is_err() {
-            // Compensation finds nothing of its temporary tables in any log.
+            // Temporary tables are in no binlog, so they cannot be compensated.
             self.temporary.lose();
         }
         self.ended();
@@ -314,7 +313,7 @@ impl Executor {
         finished
     }
 
-    /// COMMIT or ROLLBACK on all branches, at once.
+    /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
     pub(super) async fn finish_plainly(&mut self, finish: &Finish) -> Result<(), Failure> {
         let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();
         let mut outcome = Ok(());
@@ -357,8 +356,8 @@ impl Executor {
         }
     }
 
-    /// A branch that breaks at the end of its transaction matters only when it was
-    /// written and is to be committed.
+    /// Maps a connection error at transaction end. It matters only when committing a written
+    /// branch.
     pub(super) fn finish_error(
         &self,
         finish: &Finish,
@@ -374,7 +373,7 @@ impl Executor {
         }
     }
 
-    /// Sends a statement to every branch and waits: SAVEPOINT and its kin.
+    /// Runs a savepoint statement on every branch and waits for the responses.
     pub(crate) async fn on_branches(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for shard in self.transaction.branches() {
             let Some(mut connection) = self.branches.take(shard) else { continue };
@@ -390,15 +389,15 @@ impl Executor {
         Ok(())
     }
 
-    /// A shard's name for people.
+    /// Returns the shard's display name.
     pub(crate) fn shard_name(&self, shard: ShardId) -> String {
         self.shared.meta.catalog().shard_name(self.shared.pools.home(shard))
     }
 }
 
 impl Executor {
-    /// Reads an answer that is an OK or an ERR packet, while the client and KILL are
-    /// watched: a killed statement's error is then the answer.
+    /// Reads an OK or ERR packet while watching for KILL and client disconnect. A killed statement
+    /// returns its error.
     pub(crate) async fn read_ok_watched(
         &mut self,
         connection: &mut PooledConnection,
@@ -407,8 +406,8 @@ impl Executor {
         self.read_next_ok_watched(connection).await
     }
 
-    /// The same for an answer whose packet has the connection's next number: after a large
-    /// command, or after lines of a file.
+    /// Like [`Session::read_ok_watched`], but continues the connection's sequence numbers, as
+    /// needed after a multi-packet command or LOAD DATA contents.
     pub(crate) async fn read_next_ok_watched(
         &mut self,
         connection: &mut PooledConnection,
@@ -422,8 +421,8 @@ impl Executor {
         answer.map_err(|error| WatchFailure::Backend(error.into()))
     }
 
-    /// Waits for work on backend connections while the client and KILL are watched: their
-    /// statements are killed then, and say so. True when that was done.
+    /// Awaits `work` on the backend connections `at`, while watching for KILL and client
+    /// disconnect. KILL QUERY is forwarded to them; the returned flag says whether it was.
     pub(crate) async fn working<T>(
         &mut self,
         at: &[Place],
@@ -451,22 +450,22 @@ impl Executor {
         };
         let killed = !kills.is_empty();
         for kill in kills {
-            // It must not meet the connection's next statement.
+            // The KILL must not hit the connection's next statement.
             let _ = kill.await;
         }
         Ok((done, killed))
     }
 }
 
-/// Why there is no answer.
+/// Why a watched read returned no response.
 pub(crate) enum WatchFailure {
     /// The backend failed.
     Backend(BackendFailure),
-    /// The client is gone.
+    /// The client disconnected.
     Client(ClientLost),
 }
 
-/// Reads an answer that is an OK or an ERR packet.
+/// Reads a response that is an OK or ERR packet.
 pub(crate) async fn read_ok(
     connection: &mut BackendConnection,
 ) -> Result<Result<OkPacket, SqlError>, BackendError> {
@@ -492,7 +491,7 @@ async fn read_next_ok(
     }
     match OkPacket::decode(&payload, capabilities) {
         Ok(ok) if ok.status.contains(Status::MORE_RESULTS) || payload.first() != Some(&0) => {
-            Err(connection.unexpected("something else than one OK"))
+            Err(connection.unexpected("expected a single OK packet"))
         }
         Ok(ok) => {
             connection.response_ended(ok.status);

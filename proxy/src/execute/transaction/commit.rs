@@ -1,5 +1,5 @@
-//! COMMIT of a transaction that wrote: on one shard by that shard's own COMMIT, after a look for
-//! locks of others where the guard is on; on several by [`shardline_txn_driver::commit`].
+//! COMMIT of a write transaction. One written shard gets a plain COMMIT, preceded by a lock check
+//! if the guard is up; several go through [`shardline_txn_driver::commit`].
 
 use super::{Chain, Finish, Verb, written::Written};
 use crate::{
@@ -29,7 +29,7 @@ use smallvec::SmallVec;
 use std::{sync::Arc, time::Instant};
 
 impl Executor {
-    /// Commits on the branches what is to be committed; see [`Session::finish`].
+    /// Commits the transaction's branches; see [`Session::finish`].
     pub(crate) async fn commit(&mut self, finish: Finish, written: Written) -> Result<(), Failure> {
         let mut admitted = self.release_clocks_of(&finish.writers).await;
         if admitted.is_ok() && !finish.writers.is_empty() {
@@ -45,8 +45,8 @@ impl Executor {
         }
     }
 
-    /// One written shard at most. The catalog is held until the answer, so that a guard that
-    /// rises meanwhile waits for it.
+    /// Commits with at most one written shard. Holds the catalog until the response, so a guard
+    /// raised meanwhile waits for this commit.
     async fn commit_plainly(&mut self, finish: &Finish, written: &Written) -> Result<(), Failure> {
         let catalog = self.catalog();
         if is_guarded(&catalog, written.databases()) {
@@ -74,8 +74,8 @@ impl Executor {
         self.finish_plainly(finish).await
     }
 
-    /// COMMIT on a shard where rows were locked and not written. False when the locks were gone: whoever undoes a
-    /// transaction kills those who have locked its rows, and they have read what never was.
+    /// Commits on a shard where rows were locked but not written. Returns false if the locks were
+    /// lost: compensation kills transactions that lock its rows, as they read aborted data.
     async fn end_reader(&mut self, shard: ShardId) -> bool {
         let Some(mut connection) = self.branches.take(shard) else { return false };
         let ended = connection.query_ok(Verb::Commit.sql()).await.is_ok();
@@ -85,8 +85,8 @@ impl Executor {
         ended
     }
 
-    /// COMMIT on the written shard in one packet with its check, and on the shards that were only read.
-    /// None when a lock was met: nothing has happened yet.
+    /// Sends the lock check and COMMIT to the written shard in one packet, then commits the
+    /// read-only shards. `None` if the check hit a lock; nothing is committed then.
     async fn commit_unless_locked(
         &mut self,
         finish: &Finish,
@@ -113,7 +113,7 @@ impl Executor {
         Some(self.finish_plainly(finish).await.and(committed))
     }
 
-    /// Waits until nothing undecided holds a lock that `check` meets, for a while.
+    /// Waits until no in-doubt transaction's lock conflicts with `check`. False on timeout.
     pub(crate) async fn is_free(&self, shard: ShardId, check: &LockCheck) -> bool {
         let distributed = self.shared.distributed.clone();
         let until = Instant::now() + LOCK_PATIENCE;
@@ -127,14 +127,15 @@ impl Executor {
         }
     }
 
-    /// Several written shards.
+    /// Commits a transaction that wrote to several shards.
     async fn commit_everywhere(
         &mut self,
         finish: Finish,
         mut written: Written,
     ) -> Result<(), Failure> {
         if self.wrote_no_transactional_table(&finish, &written).await {
-            let text = "The shards were changed one by one: the storage engine has no transactions";
+            let text =
+                "The change was not atomic across shards: the storage engine is not transactional";
             self.tell_note(number::NOT_ATOMIC, text);
             return self.finish_plainly(&finish).await;
         }
@@ -187,10 +188,10 @@ impl Executor {
         }
     }
 
-    /// Whether every change is permanent already, so that refusing the commit would undo nothing.
+    /// Whether only non-transactional tables were written, so that a rollback would undo nothing.
     async fn wrote_no_transactional_table(&self, finish: &Finish, written: &Written) -> bool {
         let (catalog, mut any) = (self.catalog(), false);
-        // The anchor is mostly the first, and its tables are not looked at otherwise.
+        // Reverse order: the anchor is usually first, and nothing else inspects its tables.
         for shard in finish.writers.iter().rev() {
             let Some(tables) = written.tables(*shard) else { return false };
             for table in tables {
@@ -203,7 +204,7 @@ impl Executor {
         any
     }
 
-    /// Whether a transaction may be committed on these shards, and which of them decides.
+    /// Checks that a distributed commit is allowed on these shards, and picks the anchor.
     async fn admit_everywhere(
         &self,
         writers: &[ShardId],
@@ -213,7 +214,7 @@ impl Executor {
         let databases = written.databases();
         let mut catalog = self.catalog();
         if !allows_distributed(&catalog, databases) {
-            // Every older catalog must be given up before the guard is up.
+            // The guard is not up until all older catalog snapshots are released.
             drop(catalog);
             let names: Vec<&str> = databases.iter().map(AsRef::as_ref).collect();
             distributed.raise(&names, Instant::now() + WANT_PATIENCE).await?;
@@ -223,13 +224,13 @@ impl Executor {
             }
         }
         let Some(anchor) = written.anchor(writers) else {
-            return Err(SqlError::internal("two shards were written without noting what"));
+            return Err(SqlError::internal("the write set is unknown on two written shards"));
         };
         for shard in writers {
             if let Readiness::NotReady(reason) = distributed.readiness(*shard).await {
                 return Err(SqlError::shard_not_ready(&self.shard_name(*shard), &reason));
             }
-            // What the anchor does is never undone.
+            // The anchor is never compensated.
             if *shard != anchor {
                 let tables = written.on(*shard).tables;
                 for space in distributed.undoable(&catalog, *shard, &tables).await? {
@@ -247,7 +248,7 @@ impl Executor {
     }
 }
 
-/// Whether writes in one of these databases must look for locks.
+/// Whether writes to any of these databases must run a lock check.
 pub(crate) fn is_guarded(catalog: &Catalog, databases: &[Arc<str>]) -> bool {
     !catalog.guards.is_empty() && databases.iter().any(|name| catalog.guard(name).checks())
 }
@@ -257,7 +258,7 @@ fn allows_distributed(catalog: &Catalog, databases: &[Arc<str>]) -> bool {
 }
 
 impl Executor {
-    /// Commits what is open: what a schema change does first.
+    /// Commits the open transaction, as DDL does before it runs.
     pub(crate) async fn commit_implicitly(&mut self) -> Result<(), Failure> {
         let finish = self.transaction.finish(Verb::Commit, Chain::No);
         self.finish(finish).await

@@ -4,24 +4,24 @@ use shardline_model::id::ShardId;
 use smallvec::SmallVec;
 use std::time::Instant;
 
-/// What a session that reads from replicas has seen.
+/// The freshness that a session requires of replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
-    /// A primary was asked since the last look at the clock.
+    /// Whether a primary was used since `until` was last updated.
     primary: bool,
-    /// The moment of that look: replicas must show everything of it.
+    /// Replicas must show everything that was committed before this time.
     until: Option<Instant>,
-    /// Shards with the replica that was read last. What that one has shown it does not lose.
+    /// The last replica read for each shard. Reads from the same replica are monotonic.
     pub(crate) last: SmallVec<[(ShardId, ShardId); 4]>,
 }
 
 impl Seen {
-    /// A primary is asked.
+    /// Records that the session used a primary.
     pub(crate) fn ask_primary(&mut self) {
         self.primary = true;
     }
 
-    /// What a replica has to show at least, when it is looked at now.
+    /// Returns the time that a replica must have caught up to, for a read at `now`.
     pub(crate) fn until(&mut self, now: Instant) -> Option<Instant> {
         if std::mem::take(&mut self.primary) {
             self.until = Some(now);

@@ -1,5 +1,5 @@
-//! One moment for a statement on several servers: NOW() and its kin, and columns that take the time by themselves, say the
-//! same in all of its rows. It is the proxy's, and reaches the servers as `timestamp` with the session's other state.
+//! The statement timestamp. When a statement runs on several servers, the proxy sets `timestamp` in
+//! the session state, so that NOW() and automatic timestamp columns agree in all rows.
 
 use crate::{
     error::{
@@ -15,12 +15,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 const TIMESTAMP: &str = "timestamp";
 
-/// Whether the client's own expressions are evaluated more than once, or in more than one place.
+/// Whether the client's expressions are evaluated more than once, or on more than one server.
 pub(crate) fn is_on_several(plan: &Plan) -> bool {
     match plan {
         Plan::Scatter(_) | Plan::Compute(_) => true,
         Plan::Write(write) => write.parts.len() > 1 || write.load.is_some(),
-        // Rows get the default of a new column.
+        // Existing rows get the default of a new column.
         Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
         Plan::Single(_)
         | Plan::Rehearse(_)
@@ -31,8 +31,8 @@ pub(crate) fn is_on_several(plan: &Plan) -> bool {
 }
 
 impl Executor {
-    /// Until [`Session::release_clock`] it is now. False when the client, or a statement around this one, has said
-    /// what time it is.
+    /// Pins `timestamp` to the current time until [`Session::release_clock`]. Returns false if the
+    /// client or an enclosing statement has already set it.
     pub(crate) fn stop_clock(&mut self) -> Result<bool, SqlError> {
         if self.state.variable(TIMESTAMP).is_some() {
             return Ok(false);
@@ -50,8 +50,8 @@ impl Executor {
         self.has_moment = false;
     }
 
-    /// Gives branches their own clocks back before they commit: a branch that seems to have been prepared long ago is taken
-    /// for one whose proxy is gone.
+    /// Resets `timestamp` on the branches before they commit. Otherwise a branch could appear to
+    /// have been prepared long ago, and be treated as abandoned by its proxy.
     pub(super) async fn release_clocks_of(&mut self, shards: &[ShardId]) -> Result<(), Failure> {
         if !self.has_moment && self.state.variable(TIMESTAMP).is_some() {
             return Ok(());
@@ -64,7 +64,7 @@ impl Executor {
             let mut state = connection.applied().clone();
             state.set_variable_default(TIMESTAMP);
             if let Err(error) = Box::pin(connection.apply(&state)).await {
-                // Closing it rolls it back.
+                // Closing the connection rolls the branch back.
                 drop(self.branches.take(*shard));
                 let reason = BackendFailure::from(error).into_reason();
                 return Err(SqlError::transaction_lost(&self.shard_name(*shard), &reason).into());

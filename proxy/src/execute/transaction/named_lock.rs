@@ -1,6 +1,6 @@
-//! The connection that keeps a session's named locks (GET_LOCK). No other statement of the session runs
-//! there, so that neither the end of a transaction nor a pool ever takes the locks away. When the server
-//! closes it the session ends, as it would on that server. Once the session has released all it is free again.
+//! The dedicated connection for a session's named locks (GET_LOCK). No other statement runs on it,
+//! so neither a transaction's end nor the pool can release the locks. If the server closes it, the
+//! session ends, as it would on that server. It returns to the pool once all locks are released.
 
 use crate::{
     error::{
@@ -23,37 +23,37 @@ use shardline_router::{
 };
 use std::collections::BTreeSet;
 
-/// What a session keeps for its named locks.
+/// A session's named locks.
 #[derive(Default)]
 pub(crate) struct NamedLocks {
     connection: Option<PooledConnection>,
-    /// The names that were asked for, as SQL; None where one is not known.
+    /// The requested lock names, as SQL literals; `None` if any name is unknown.
     names: Option<BTreeSet<Vec<u8>>>,
-    /// The server has closed it, and the locks are gone.
+    /// Whether the connection was closed, which lost the locks.
     lost: bool,
 }
 
-/// Names that are remembered; of more it is not asked whether they are released.
+/// Maximum lock names tracked. With more, the proxy stops checking whether they are all released.
 const NAMES_MAX: usize = 32;
 
 impl NamedLocks {
-    /// Whether there may be locks.
+    /// Whether the session may hold named locks.
     pub(crate) fn is_any(&self) -> bool {
         self.connection.is_some()
     }
 
-    /// Whether locks were lost: the session cannot go on.
+    /// Whether locks were lost, which ends the session.
     pub(crate) fn are_lost(&self) -> bool {
         self.lost
     }
 
-    /// Keeps the connection of a statement that may have asked for any name; without one the locks are lost.
+    /// Keeps the connection of a statement that may have locked any name; `None` loses the locks.
     pub(crate) fn keep_unknown(&mut self, connection: Option<PooledConnection>) {
         (self.lost, self.names) = (connection.is_none(), None);
         self.connection = connection;
     }
 
-    /// Gives all locks up.
+    /// Releases all locks by closing the connection.
     pub(crate) fn clear(&mut self) {
         if let Some(mut connection) = self.connection.take() {
             connection.poison();
@@ -68,25 +68,25 @@ impl Drop for NamedLocks {
 }
 
 impl Executor {
-    /// Before each statement of a session with named locks: whether they are there.
+    /// Checks that the lock connection is still open. Runs before each statement.
     pub(crate) fn check_named_locks(&mut self) -> Result<(), Failure> {
         let closed = self.named_locks.connection.as_ref().is_some_and(|one| !one.is_quiet());
         if !closed {
             return Ok(());
         }
         let shard = self.named_locks.connection.as_ref().map(|one| one.shard());
-        Err(self.named_locks_lost(shard, "the server has closed the connection"))
+        Err(self.named_locks_lost(shard, "the server closed the connection"))
     }
 
     fn named_locks_lost(&mut self, shard: Option<ShardId>, reason: &str) -> Failure {
         self.named_locks.clear();
         self.named_locks.lost = true;
         let name = shard.map(|shard| self.shard_name(shard)).unwrap_or_default();
-        SqlError::shard_lost(&name, &format!("{reason} that keeps the session's locks"), true)
+        SqlError::shard_lost(&name, &format!("{reason} (it held the session's named locks)"), true)
             .into()
     }
 
-    /// Takes the connection that has the session's locks, wherever that is, or a new one for them.
+    /// Takes the session's lock connection, on whichever shard, or checks one out on `home`.
     pub(crate) async fn connection_of_locks(
         &mut self,
         home: ShardId,
@@ -96,7 +96,7 @@ impl Executor {
         }
         self.named_locks.names = Some(BTreeSet::new());
         let mut connection = self.connection_aside(home).await?;
-        // It may have the signature of the session that had it before.
+        // The connection may still hold the signature locks of its previous session.
         let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values.connection_id));
         if let Err(error) = connection.query_ok(sign.as_bytes()).await {
             connection.poison();
@@ -107,7 +107,7 @@ impl Executor {
         Ok(connection)
     }
 
-    /// Runs a statement with such functions.
+    /// Runs a statement that calls named-lock functions.
     pub(crate) async fn named_lock(
         &mut self,
         single: &Single,
@@ -151,7 +151,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Remembers the names that a statement asks for. True when it may leave the session without locks.
+    /// Records the lock names that a statement requests. True if it may leave no lock held.
     fn note_names(&mut self, statement: &Statement<'_>) -> bool {
         let Some(names) = &mut self.named_locks.names else { return false };
         let Ok(tokens) = Lexer::tokenize(statement.sql, self.mode) else { return false };
@@ -186,7 +186,7 @@ impl Executor {
         releases || !asks
     }
 
-    /// Whether the connection still has one of the locks that the session has asked for.
+    /// Whether the connection still holds any of the requested locks.
     async fn holds_any(&mut self, connection: &mut PooledConnection) -> bool {
         let Some(names) = &mut self.named_locks.names else { return true };
         if names.is_empty() {
@@ -205,12 +205,12 @@ impl Executor {
                 }
                 holds
             }
-            // It is looked at before the next statement.
+            // The connection is checked before the next statement.
             Err(_) => true,
         }
     }
 
-    /// One attempt outside the session's transaction.
+    /// Runs the statement once, outside the session's transaction.
     async fn attempt_aside(
         &mut self,
         connection: &mut PooledConnection,

@@ -1,40 +1,40 @@
-//! What a read level above `local` makes of a transaction: its reads on a shard are all of one
-//! snapshot, so that what is found there once holds to the end.
+//! Transaction state for read consistency levels above `local`. All reads on a shard use one
+//! snapshot, so a check made there once stays valid until the transaction ends.
 
 use super::{Open, Transaction};
 
-/// Under it a shard's snapshot lasts as long as the transaction.
+/// The isolation level under which a shard's snapshot lasts for the whole transaction.
 const REPEATABLE_READ: &str = "ISOLATION LEVEL REPEATABLE READ";
 
 impl Transaction {
-    /// Whether a transaction is under way that BEGIN opened, or that stands for it.
+    /// Whether a transaction is open that BEGIN, or an implicit equivalent, started.
     pub(crate) fn is_begun(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.explicit)
     }
 
-    /// Whether its snapshots are open on all shards that it may read.
+    /// Whether snapshots are open on all shards that the transaction may read.
     pub(crate) fn has_snapshots(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.has_snapshots)
     }
 
-    /// The isolation level that was chosen for the next transaction alone.
+    /// The isolation level set for the next transaction only.
     pub(crate) fn next_isolation(&self) -> Option<&str> {
         self.next.isolation.as_deref()
     }
 
-    /// The isolation level that was chosen for the open transaction alone.
+    /// The isolation level set for the open transaction only.
     pub(crate) fn isolation(&self) -> Option<&str> {
         self.open.as_ref()?.characteristics.isolation.as_deref()
     }
 
-    /// The open transaction keeps one snapshot on each shard, whatever the servers' default is.
+    /// Makes the open transaction keep one snapshot per shard, whatever the servers' default.
     pub(crate) fn keep_snapshots(&mut self) {
         if let Some(open) = &mut self.open {
             open.characteristics.isolation = Some(REPEATABLE_READ.into());
         }
     }
 
-    /// A transaction for one statement that reads.
+    /// Begins an implicit read-only transaction for one statement.
     pub(crate) fn begin_read(&mut self) {
         self.begin_statement();
         self.keep_snapshots();
@@ -43,35 +43,34 @@ impl Transaction {
         }
     }
 
-    /// Its snapshots are about to be opened: a shard's with its BEGIN.
+    /// Makes each shard's BEGIN open its snapshot immediately.
     pub(crate) fn open_snapshots(&mut self) {
         if let Some(open) = &mut self.open {
             open.consistent_snapshot = true;
         }
     }
 
-    /// They are open, on all shards that it may read.
+    /// Records that snapshots are open on all shards that the transaction may read.
     pub(crate) fn note_snapshots(&mut self) {
         if let Some(open) = &mut self.open {
             open.has_snapshots = true;
         }
     }
 
-    /// Its snapshots show rows of aborted transactions, which are locked there: each read must look
-    /// for locks.
+    /// Records whether the snapshots show rows of aborted transactions. Such rows are locked in the
+    /// snapshot, so each read needs a lock check.
     pub(crate) fn note_undone(&mut self, shown: bool) {
         if let Some(open) = &mut self.open {
             open.shows_undone = shown;
         }
     }
 
-    /// Whether each read must look for locks in its snapshots.
+    /// Whether each read must run a lock check in its snapshots.
     pub(crate) fn shows_undone(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.shows_undone)
     }
 
-    /// The transaction that is under way is one of a session without autocommit: as if BEGIN
-    /// had opened it.
+    /// Treats the current transaction of a session without autocommit as if BEGIN had opened it.
     pub(crate) fn begin_implicitly(&mut self) {
         let characteristics = std::mem::take(&mut self.next);
         let savepoints = self.open.take().map(|open| open.savepoints).unwrap_or_default();

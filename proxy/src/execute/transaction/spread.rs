@@ -1,6 +1,6 @@
-//! A session's transaction that comes to be on several shards: from its second one on it is shown to
-//! others, and its statements wait for row locks for a short time only, since no server sees a
-//! deadlock that goes over another. A transaction on one shard costs a counter.
+//! Tracks multi-shard transactions. From its second shard on, a transaction is published in the
+//! session registry and its row lock waits are kept short, because no server can detect a
+//! cross-shard deadlock. A single-shard transaction costs only a counter.
 
 use super::{Chain, Verb};
 use crate::{
@@ -12,14 +12,14 @@ use shardline_model::id::ShardId;
 use shardline_txn_driver::open::{Place, Places};
 use std::time::Instant;
 
-/// What a session knows of its open transaction beside its state.
+/// The tracking state of a session's open transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Spread {
-    /// The backend connections that it is on, as far as several matter.
+    /// The transaction's backend connections; only relevant once there are several.
     places: Places,
     begun: Option<Instant>,
     statements: u32,
-    /// Whether others see it.
+    /// Whether the transaction is published in the session registry.
     shown: bool,
 }
 
@@ -33,7 +33,7 @@ impl Spread {
 }
 
 impl Executor {
-    /// A statement that came at `now` is about to run on shards.
+    /// Counts a statement, received at `now`, that is about to run on shards.
     pub(crate) fn count_statement(&mut self, now: Instant) {
         if !self.transaction.is_open() {
             (self.spread.begun, self.spread.statements) = (Some(now), 0);
@@ -45,7 +45,7 @@ impl Executor {
         }
     }
 
-    /// A statement is about to be sent on this connection, which is not among those held now.
+    /// Records that a statement is about to be sent on this connection, which is checked out.
     pub(crate) fn enter(&mut self, shard: ShardId, thread: u32) {
         if !self.transaction.is_transactional() {
             return;
@@ -72,7 +72,7 @@ impl Executor {
         self.registration.spread(places, begun, self.spread.statements.max(1));
     }
 
-    /// The transaction is not on this shard after all.
+    /// Records that the transaction did not join this shard after all.
     pub(super) fn left(&mut self, shard: ShardId) {
         if self.spread.places.iter().any(|place| place.shard == shard) {
             self.spread.places.retain(|place| place.shard != shard);
@@ -84,7 +84,7 @@ impl Executor {
         }
     }
 
-    /// The transaction's end begins: no lock is waited for any more that a deadlock could be about.
+    /// Marks the start of COMMIT or ROLLBACK, after which no lock wait can deadlock.
     pub(super) fn ends(&mut self, verb: Verb) {
         match verb {
             Verb::Commit if self.spread.shown => self.registration.spread_prepares(None),
@@ -92,7 +92,7 @@ impl Executor {
         }
     }
 
-    /// The transaction is over.
+    /// Resets the tracking state after the transaction has ended.
     pub(crate) fn ended(&mut self) {
         if self.spread.shown {
             self.registration.spread_ends();
@@ -103,13 +103,13 @@ impl Executor {
         self.state.set_lock_waits(LockWaits::AsSet);
     }
 
-    /// What the client is told of a statement that was ended because of a deadlock: its whole
-    /// transaction is rolled back. A statement that failed for another reason stands as it is.
+    /// Handles a statement killed as a deadlock victim: rolls back its transaction and returns the
+    /// deadlock error. Any other outcome is returned unchanged.
     pub(crate) async fn deadlocked(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
         match outcome {
             Err(Failure::Sql(error)) if error.number == number::QUERY_INTERRUPTED => {
                 let finish = self.transaction.finish(Verb::Rollback, Chain::No);
-                // A branch that does not answer is closed, which rolls back too.
+                // An unresponsive branch is closed, which rolls back too.
                 let _ = self.finish(finish).await;
                 Err(SqlError::deadlock().into())
             }

@@ -17,30 +17,30 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-/// Identifiers and versions of temporary tables begin here, where the cluster's own never come.
+/// Start of the range for the ids and versions of temporary tables. The cluster never reaches it.
 pub(crate) const OWN: u64 = 1 << 63;
 
-/// Most temporary tables of a session.
+/// Maximum number of temporary tables per session.
 pub(crate) const TABLES_MAX: usize = 1_000;
 
 /// A session's temporary tables.
 #[derive(Default)]
 pub(crate) struct Temporary {
     pub(crate) tables: Vec<Arc<Table>>,
-    /// Where the connection is. It stays there until the last table is dropped.
+    /// The shard of the pinned connection, fixed until the last table is dropped.
     pub(crate) home: Option<ShardId>,
     keeper: Keeper,
-    /// Grows with every change of any session's.
+    /// Taken from a proxy-wide counter on every change, so it is unique across sessions.
     pub(crate) version: u64,
 }
 
 impl Temporary {
-    /// Whether the session has lost some: it cannot go on.
+    /// Whether the temporary tables were lost, which ends the session.
     pub(crate) fn is_lost(&self) -> bool {
         self.home.is_some() && self.keeper.is_lost()
     }
 
-    /// Whether a connection is kept for them.
+    /// Whether a connection is pinned for temporary tables.
     pub(crate) fn is_any(&self) -> bool {
         self.home.is_some()
     }
@@ -54,22 +54,22 @@ impl Temporary {
         self.tables.iter().any(|table| catalog.table(&table.database, &table.name).is_some())
     }
 
-    /// Whether the connection is to this shard.
+    /// Whether the pinned connection is to this shard.
     pub(crate) fn is_at(&self, shard: ShardId) -> bool {
         self.home == Some(shard)
     }
 
-    /// The connection, when it is to this shard and not lent.
+    /// Takes the pinned connection, if it is to this shard and not in use.
     pub(crate) fn take(&self, shard: ShardId) -> Option<PooledConnection> {
         if self.home == Some(shard) { self.keeper.take() } else { None }
     }
 
-    /// Whether it is to this shard, and something has it.
+    /// Whether the pinned connection is to this shard and in use.
     pub(super) fn is_lent(&self, shard: ShardId) -> bool {
         self.home == Some(shard) && self.keeper.is_lent()
     }
 
-    /// Whether a transaction wrote on their connection and on others.
+    /// Whether a transaction wrote both on the pinned connection's shard and on others.
     pub(super) fn is_among(&self, writers: &[ShardId]) -> bool {
         writers.len() > 1 && self.home.is_some_and(|home| writers.contains(&home))
     }
@@ -78,18 +78,18 @@ impl Temporary {
         self.keeper.lose();
     }
 
-    /// The shard that must run a text that any could run: it may name such a table.
+    /// Returns the pinned connection's shard if `sql` may name a temporary table.
     pub(crate) fn home_of(&self, sql: &[u8]) -> Option<ShardId> {
         let may_name = |table: &Arc<Table>| {
             let name = table.name.as_bytes();
-            // Other names may be written in other ways.
+            // A name with backticks or non-ASCII characters may be spelled differently.
             let plain = name.is_ascii() && !name.contains(&b'`');
             !plain || memchr::memmem::find(sql, name).is_some()
         };
         self.home.filter(|_| self.tables.iter().any(may_name))
     }
 
-    /// The session's tables over a catalog that may have them already, whatever a text names.
+    /// Overlays the temporary tables on the catalog, unless it already has the overlay.
     pub(crate) fn over_all(&self, catalog: &Arc<Catalog>) -> Arc<Catalog> {
         match self.tables.is_empty() || catalog.under.is_some() {
             true => catalog.clone(),
@@ -99,7 +99,7 @@ impl Temporary {
 
     fn over(&self, under: Arc<Catalog>) -> Arc<Catalog> {
         let mut over = Catalog::clone(&under);
-        // Plans are kept by this: no other session has it.
+        // This is the plan cache key, so it must be unique to the session.
         over.planned = Epoch(OWN | (self.version << 32) & !OWN | under.planned.0 & 0xffff_ffff);
         for table in &self.tables {
             if let Some(database) = over.databases.get_mut(&table.database) {
@@ -120,7 +120,7 @@ impl Temporary {
         self.version = VERSION.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Leaves its own tables out of what is to be locked and undone over shards: nobody else sees them.
+    /// Removes temporary tables from a write set entry: no other session can see them.
     pub(crate) fn strip(&self, note: Note) -> Note {
         let Some(mut touches) = note.touches else { return note };
         let is_own = |space: Space| matches!(space, Space::Table(TableId(id)) if id >= OWN);
@@ -131,18 +131,18 @@ impl Temporary {
 }
 
 impl Executor {
-    /// The catalog that a text is planned with.
+    /// Returns the catalog to plan `sql` with, overlaid with temporary tables if needed.
     pub(crate) fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog> {
         let catalog = self.catalog();
         match self.temporary.home_of(sql) {
             Some(_) => self.temporary.over(catalog),
-            // A view may read what they hide. Otherwise it is read on other connections.
+            // A view may read a shadowed table. In other cases it is read on other connections.
             None if self.temporary.hide_any(&catalog)
                 && (self.transaction.is_transactional() || !self.mode.utf8) =>
             {
                 self.temporary.over(catalog)
             }
-            // A stored function may name one.
+            // A stored function may use a temporary table.
             None if !self.temporary.tables.is_empty()
                 && shardline_router::called::reads_tables(
                     sql,
@@ -157,12 +157,12 @@ impl Executor {
         }
     }
 
-    /// Lets their connection see the real tables, within the same transaction: a server finds temporary ones by the
-    /// number of a thread, which replication may set.
+    /// Makes the pinned connection see the shadowed base tables, within the same transaction. A
+    /// server finds temporary tables by thread id, which `pseudo_thread_id` overrides.
     pub(crate) async fn hide_temporary(&mut self) -> Result<(), Failure> {
         let Some(home) = self.temporary.home else { return Ok(()) };
         let other = b"SET SESSION pseudo_thread_id = @@pseudo_thread_id ^ 1073741824";
-        // Only this statement, which is ours, runs with the privileged role.
+        // Only this internal statement runs with the privileged role.
         let was_privileged = self.state.is_privileged();
         self.state.set_privileged(true);
         let done = Box::pin(self.on_shard(home, other)).await;
@@ -170,20 +170,20 @@ impl Executor {
         done.map(|_| ())
     }
 
-    /// Ends that.
+    /// Reverts [`Session::hide_temporary`].
     pub(crate) async fn show_temporary(&mut self) -> Result<(), Failure> {
-        // Twice is the number of before.
+        // A second XOR restores the thread id.
         self.hide_temporary().await.inspect_err(|_| self.temporary.lose())
     }
 
-    /// What the client is told when the connection to its temporary tables has broken.
+    /// Builds the error for a broken temporary table connection.
     pub(super) fn temporary_lost(&self, shard: ShardId) -> Failure {
         let name = self.shard_name(shard);
-        let reason = "the connection has broken that keeps the session's temporary tables";
+        let reason = "the connection held the session's temporary tables, which are lost";
         SqlError::shard_lost(&name, reason, true).into()
     }
 
-    /// The statement that makes a copy of a temporary table without its rows; None for any other table.
+    /// Returns the statement that creates an empty copy of a temporary table; `None` for others.
     pub(crate) async fn copy_of_temporary(
         &mut self,
         table: &TableName,
@@ -212,7 +212,7 @@ impl Executor {
         sql: &str,
     ) -> Result<Vec<TextRow>, Failure> {
         let own = self.state.clone();
-        // Modes change how definitions are written.
+        // SQL modes change how definitions are printed.
         let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
         set.map_err(|error| SqlError::internal(error.to_string()))?;
         let asked = self.ask_shard(shard, sql).await;
@@ -220,8 +220,8 @@ impl Executor {
         Ok(texts(asked?))
     }
 
-    /// The shard of the session's temporary tables, with a connection that is kept: the one of the open transaction,
-    /// if it has one.
+    /// Returns the shard for temporary tables, pinning a connection first if needed: the open
+    /// transaction's, if it has one.
     pub(crate) async fn temporary_home(&mut self) -> Result<ShardId, Failure> {
         if let Some(home) = self.temporary.home {
             return Ok(home);
@@ -246,12 +246,12 @@ impl Executor {
         Err(unreachable)
     }
 
-    /// Gives the connection up when no table needs it.
+    /// Unpins the connection once no temporary table is left.
     pub(crate) fn release_temporary(&mut self) {
         if !self.temporary.tables.is_empty() {
             return;
         }
-        // A transaction may have it still.
+        // A transaction may still hold it.
         if let Some(mut connection) = self.temporary.home.and_then(|home| self.temporary.take(home))
         {
             connection.forget_keeper();

@@ -1,4 +1,4 @@
-//! The machine of a session's transaction.
+//! Tests of the transaction state machine.
 
 use super::*;
 

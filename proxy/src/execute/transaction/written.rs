@@ -1,6 +1,6 @@
-//! What the open transaction has written or locked on which shard: what its branches will lock,
-//! and what must be free. Statements note it only while it can matter; of what was not
-//! noted the worst is assumed.
+//! The open transaction's write set per shard: what its branches will lock, and what must be free
+//! of other locks. Statements record it only when it can matter; for anything unrecorded, the worst
+//! case is assumed.
 
 use crate::error::SqlError;
 use shardline_model::id::ShardId;
@@ -12,43 +12,43 @@ use shardline_txn::lock_key::{LockCheck, LockSet, LockSpace, TooManyLocks, Touch
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// What one statement writes or locks.
+/// A write set entry: what one statement writes or locks.
 #[derive(Debug, Default)]
 pub(crate) struct Note {
-    /// In these databases.
+    /// The databases involved.
     pub(crate) databases: SmallVec<[Arc<str>; 1]>,
-    /// These rows; None when nobody asked which.
+    /// The rows involved; `None` if they were not computed.
     pub(crate) touches: Option<Touches>,
-    /// It writes nothing, and locks rows that it does not name.
+    /// The statement writes nothing, but locks unspecified rows.
     pub(crate) reads: bool,
 }
 
-/// What a transaction has written.
+/// A transaction's write set.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
-    /// The databases, without repetition.
+    /// The distinct databases involved.
     databases: SmallVec<[Arc<str>; 1]>,
     shards: SmallVec<[(ShardId, OnShard); 2]>,
 }
 
-/// What it has written on one shard.
+/// A transaction's write set on one shard.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OnShard {
-    /// What a branch there locks.
+    /// The locks that the branch takes.
     pub(crate) locks: LockSet,
-    /// What must be free before it commits.
+    /// The lock check to pass before committing.
     pub(crate) check: LockCheck,
-    /// The tables that it writes: what must be undone if another branch fails.
+    /// The written tables, which need compensation if another branch fails.
     pub(crate) tables: SmallVec<[Arc<TableName>; 2]>,
-    /// Whether that is all of it. Otherwise the shard can only be the anchor.
+    /// Whether the write set is complete. If not, the shard can only be the anchor.
     pub(crate) whole: bool,
 }
 
 impl Written {
-    /// A statement writes on the shard.
+    /// Adds a statement's entry for the shard.
     ///
     /// # Errors
-    /// It locks too many keys.
+    /// The transaction locks too many keys.
     pub(crate) fn note(&mut self, shard: ShardId, note: &Note) -> Result<(), SqlError> {
         for database in &note.databases {
             if !self.databases.contains(database) {
@@ -83,21 +83,21 @@ impl Written {
         Ok(())
     }
 
-    /// It locks a whole space on all of its shards, as if it had written there.
+    /// Locks a whole lock space on all of the transaction's shards, as if it had written there.
     ///
     /// # Errors
-    /// It locks too many keys.
+    /// The transaction locks too many keys.
     pub(crate) fn lock(&mut self, space: LockSpace) -> Result<(), SqlError> {
         self.shards.iter_mut().try_for_each(|(_, on_shard)| on_shard.add(space, &Touched::Unpinned))
     }
 
-    /// The databases it wrote in.
+    /// Returns the databases in the write set.
     pub(crate) fn databases(&self) -> &[Arc<str>] {
         &self.databases
     }
 
-    /// Forgets what was rolled back: only these shards are still written. What the others must
-    /// find free stays, since a row lock may be left.
+    /// Forgets rolled-back writes on all shards but `writers`. Their lock checks stay, because row
+    /// locks may remain.
     pub(crate) fn keep(&mut self, writers: &[ShardId]) {
         for (shard, on_shard) in &mut self.shards {
             if !writers.contains(shard) {
@@ -107,7 +107,7 @@ impl Written {
         }
     }
 
-    /// The shards where something must be free before it commits.
+    /// Returns the shards that need a lock check before committing, with their checks.
     pub(crate) fn checked(&self) -> impl Iterator<Item = (ShardId, LockCheck)> + '_ {
         let checks = self.shards.iter().map(|(shard, on_shard)| (*shard, on_shard.check()));
         checks.filter(|(_, check)| *check != LockCheck::default())
@@ -117,19 +117,19 @@ impl Written {
         self.shards.iter().find(|(known, _)| *known == shard).map(|(_, on_shard)| on_shard)
     }
 
-    /// The tables that it wrote on a shard; None if not all of them were noted.
+    /// Returns the tables written on a shard; `None` if the write set there is incomplete.
     pub(crate) fn tables(&self, shard: ShardId) -> Option<&[Arc<TableName>]> {
         self.known(shard).filter(|known| known.whole).map(|known| known.tables.as_slice())
     }
 
-    /// What it wrote on a shard.
+    /// Returns the write set on a shard.
     pub(crate) fn on(&self, shard: ShardId) -> OnShard {
         let on_shard = self.known(shard).cloned().unwrap_or_default();
         OnShard { check: on_shard.check(), ..on_shard }
     }
 
-    /// The shard that decides: one of which not all is known, as only it locks nothing; else
-    /// the first that locks a whole space; else the first. None when two are not known.
+    /// Picks the anchor, the only shard that takes no locks: one with an incomplete write set, else
+    /// the first that locks a whole space, else the first. `None` if two are incomplete.
     pub(crate) fn anchor(&self, writers: &[ShardId]) -> Option<ShardId> {
         let unknown = |shard: &&ShardId| self.known(**shard).is_none_or(|known| !known.whole);
         let mut all_unknown = writers.iter().filter(unknown);
@@ -154,13 +154,13 @@ impl OnShard {
         Ok(())
     }
 
-    /// What must be free; of what was not noted anything is assumed.
+    /// Returns the lock check, which covers everything if the write set is incomplete.
     fn check(&self) -> LockCheck {
         if self.whole { self.check.clone() } else { LockCheck::everything() }
     }
 }
 
-/// What must be free on the shard for a statement that touches these rows.
+/// Returns the lock check on the shard for a statement that touches these rows.
 pub(crate) fn check_of(shard: ShardId, touches: &Touches) -> LockCheck {
     let mut check = LockCheck::default();
     for (space, touched) in touches.rows.iter().filter_map(|rows| touched_on(shard, rows)) {
@@ -169,7 +169,7 @@ pub(crate) fn check_of(shard: ShardId, touches: &Touches) -> LockCheck {
     check
 }
 
-/// What of these rows is on the shard; None when nothing is.
+/// Returns the part of these rows that is on the shard; `None` if there is none.
 fn touched_on(shard: ShardId, rows: &TouchedRows) -> Option<(LockSpace, Touched)> {
     let space = match rows.space {
         Space::Group(group) => LockSpace::Group(group),

@@ -1,4 +1,4 @@
-//! Statements whose rows are brought to one server.
+//! Runs statements whose rows are materialized on a compute node.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -22,10 +22,10 @@ use shardline_router::{
 };
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
-/// Values behind IN that are written out at most.
+/// Maximum number of values in a generated IN list.
 const LISTED_MAX: usize = 10_000;
 
-/// Whether a statement makes new rows, shows none, and does nothing with those that are there.
+/// Whether the statement is an INSERT without IGNORE, ON DUPLICATE KEY UPDATE or RETURNING.
 fn is_plain_insert(sql: &[u8], mode: SqlMode) -> bool {
     Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
         let is = |index: usize, word: &str| tokens.is_keyword(index, word);
@@ -36,7 +36,7 @@ fn is_plain_insert(sql: &[u8], mode: SqlMode) -> bool {
 }
 
 impl Session {
-    /// Runs one, with what is to be noted of it in a transaction.
+    /// Runs a compute plan. In a transaction, `note` is added to the write set.
     pub(crate) async fn computed(
         &mut self,
         plan: &Compute,
@@ -44,11 +44,11 @@ impl Session {
         note: Option<Note>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
-        // Both must be of one moment; higher read levels have their own snapshots.
+        // Subquery and outer query need one snapshot; higher read levels open their own.
         let has_snapshot = self.exec.keeps_one_snapshot() && !self.reads_hold_catalog();
         let is_text = statement.literals.is_none_or(<[_]>::is_empty);
         if !plan.first.is_empty() && !self.answers_whole && has_snapshot && is_text {
-            // Its own statements take the catalog of now.
+            // Each step takes the current catalog.
             drop(catalog);
             return Box::pin(self.answer_in_steps(plan, statement)).await;
         }
@@ -64,7 +64,7 @@ impl Session {
         run
     }
 
-    /// Answers subqueries first, and then the statement with their values; as a whole where that cannot be.
+    /// Evaluates uncorrelated subqueries, then substitutes their values. Falls back to one plan.
     async fn answer_in_steps(
         &mut self,
         plan: &Compute,
@@ -83,10 +83,10 @@ impl Session {
             }
             Err(failure) => Some(Err(failure)),
         };
-        // Whatever went wrong may have ended it already.
+        // An error may already have ended the transaction.
         if own && self.exec.transaction.is_transactional() {
             let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
-            // The answer is told by now.
+            // The response has already been sent.
             let _ = self.exec.finish(finish).await;
         }
         self.exec.observed.counts_as(&observed);
@@ -99,7 +99,7 @@ impl Session {
         done
     }
 
-    /// The text with values in place of those subqueries; None when one has none that stands for it.
+    /// Returns the SQL with subqueries replaced by their values; `None` if one has no literal form.
     async fn with_values(
         &mut self,
         plan: &Compute,
@@ -114,7 +114,7 @@ impl Session {
             };
             let value = match value {
                 Ok(value) => value,
-                // The whole statement says what is wrong.
+                // Running the whole statement will report the error.
                 Err(Stopped::Raised(_)) => None,
                 Err(Stopped::Ended(failure)) => return Err(failure),
             };
@@ -124,7 +124,7 @@ impl Session {
         Ok(Some(naming::replaced(sql, self.exec.mode, edits)))
     }
 
-    /// The values of a query's one column as a list; None where they cannot be written as one.
+    /// Renders a single-column query's result as an IN list; `None` if that is not possible.
     async fn list(&mut self, sql: &[u8]) -> Result<Option<String>, Stopped> {
         let rows = self.rows(sql).await?;
         let [column] = rows.columns.as_slice() else { return Ok(None) };
@@ -137,7 +137,7 @@ impl Session {
         Ok(values.map(|values| format!("({})", values.join(", "))))
     }
 
-    /// Runs one on the server of one of these shards.
+    /// Runs a compute plan on the server of one of `shards`.
     pub(crate) async fn compute(
         &mut self,
         plan: &Compute,
@@ -162,7 +162,7 @@ impl Session {
         self.exec.run_compute(&plan, run, shards).await
     }
 
-    /// Runs a write that is done there first.
+    /// Runs a staged write.
     pub(crate) async fn rehearsed(
         &mut self,
         plan: &Rehearsal,
@@ -175,13 +175,14 @@ impl Session {
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
         if plan.compute.apart.is_some() && !self.exec.shared.wire.server_version.contains("MariaDB")
         {
-            // MySQL refuses most changes that read their own table (1093), which it would not see in the copies.
+            // MySQL rejects most DML that reads its target (1093), but cannot detect it on copies.
             self.prepare_on_shard(statement.sql, &catalog).await?;
         }
-        // New rows are inserted in the end, and pass by triggers then; other changes may come as something else.
+        // Plain inserts fire the shards' triggers; other changes may be applied as different DML.
         if !is_plain_insert(statement.sql, self.exec.mode) {
             let changed = plan.outcomes.iter().map(|outcome| &outcome.table);
-            let copies = "the statement is done on copies of its rows, which have none";
+            let copies = "this statement runs as a staged write on copies of the rows, where triggers do \
+                 not fire";
             trigger::check_none(&self.exec.shared, anywhere, &changed.collect::<Vec<_>>(), copies)
                 .await?;
         }

@@ -1,6 +1,6 @@
-//! Statements on units that are about to change their owner: they wait until they have, and are
-//! planned anew. A transaction that was on the owner before goes on; what the proxy may
-//! acknowledge waits for it. See [`crate::cluster::holds`].
+//! The session's side of cutover holds. A statement on held units waits for the cutover and is then
+//! replanned. A transaction already on the old owner continues, and the proxy acknowledges the hold
+//! only after it ends. See [`crate::cluster::holds`].
 
 use super::planned::{Planned, Unplanned};
 use crate::{
@@ -25,18 +25,17 @@ use shardline_router::{
 use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
-/// The shards that a transaction is on, each with an epoch that is not newer than the first
-/// statement there.
+/// A transaction's shards, each with an epoch no newer than that of its first statement there.
 pub(crate) type Entered = SmallVec<[(ShardId, Epoch); 4]>;
 
-/// What the process list says of a statement that waits.
+/// The process list state of a waiting statement.
 const STATE: &str = "waiting for cutover";
-/// Between two attempts to take a hold back.
+/// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 
 impl Session {
-    /// A planned statement is about to run on shards, by a catalog of this epoch that is still
-    /// in use. Outside a transaction the catalog alone says what is under way.
+    /// Records the shards that a plan is about to use, under a catalog snapshot of `epoch` that is
+    /// still held. Outside a transaction, the snapshot alone marks the work in progress.
     pub(super) fn enter_shards(&mut self, plan: &Plan, epoch: Epoch) {
         let transactional = self.exec.transaction.is_transactional();
         let writes = match plan {
@@ -59,14 +58,14 @@ impl Session {
             Plan::Compute(compute) if transactional => {
                 compute.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
             }
-            // By itself it is a transaction too.
+            // A multi-shard write is a transaction even under autocommit.
             Plan::Write(write) if transactional || write.alone().is_none() => {
                 write.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
             }
             Plan::Rehearse(rehearsal) => {
                 rehearsal.shards().into_iter().for_each(|shard| self.enter_shard(shard, epoch));
             }
-            // What runs anywhere is looked at afterwards.
+            // A plan that can run on any shard is recorded afterwards.
             Plan::Single(_)
             | Plan::Scatter(_)
             | Plan::Compute(_)
@@ -85,7 +84,7 @@ impl Session {
         }
     }
 
-    /// After a command: those shards are left that the transaction is not on.
+    /// Syncs the recorded shards with the transaction's branches after a command.
     pub(crate) fn settle_shards(&mut self) {
         if self.entered.is_empty() && !self.exec.transaction.is_open() {
             return;
@@ -100,7 +99,7 @@ impl Session {
             return;
         }
         self.entered.retain(|(shard, _)| branches.contains(shard));
-        // Nothing says how old these are, but whoever acknowledges a later hold sees them here.
+        // Their entry epoch is unknown, but the acknowledgement of any later hold sees them.
         let epoch = self.exec.catalog().epoch;
         for shard in branches {
             if self.entered.iter().all(|(entered, _)| *entered != shard) {
@@ -110,14 +109,14 @@ impl Session {
         self.exec.registration.set_branches(&self.entered);
     }
 
-    /// Whether the transaction has been on an owner since before an epoch.
+    /// Whether the transaction entered one of the transfer's owners before epoch `since`.
     fn was_there_before(&self, one: &Transfer, since: Epoch) -> bool {
         let on_owner =
             |(shard, epoch): &(ShardId, Epoch)| one.owners.contains(shard) && *epoch < since;
         self.entered.iter().any(on_owner)
     }
 
-    /// Whether a plan may run now, as far as moves are concerned.
+    /// Checks whether data moves or table locks prevent the plan from running now.
     pub(super) fn check_moves(
         &self,
         template: &Template,
@@ -156,21 +155,21 @@ impl Session {
         }
     }
 
-    /// Whether [`Session::check_moves`] can say something else than yes.
+    /// Whether [`Session::check_moves`] can fail for this template.
     pub(super) fn may_meet_moves(&self, template: &Template) -> bool {
         template.may_wait() || (template.may_have_arrived() && !self.entered.is_empty())
     }
 
-    /// The transaction's snapshot of a shard is older than rows that came there since, so that
-    /// it would miss them: it is rolled back.
+    /// Rolls back a transaction whose snapshot of a shard predates rows that were moved there,
+    /// because it would miss them.
     pub(crate) async fn snapshot_too_old(&mut self) -> Failure {
         let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
-        // A branch that does not answer is closed, which rolls back too.
+        // An unresponsive branch is closed, which rolls back too.
         let _ = self.exec.finish(finish).await;
         SqlError::snapshot_before_cutover().into()
     }
 
-    /// Waits until none of these holds stands any more. The caller holds no catalog.
+    /// Waits until all of these holds are released. The caller must hold no catalog snapshot.
     pub(super) async fn wait_for_cutover(
         &mut self,
         holds: &[Seen],
@@ -211,7 +210,7 @@ impl Session {
             }
             let progress = async {
                 tokio::select! {
-                    // The service's end ends the proxy; until then the deadline is looked at.
+                    // A closed channel stops the proxy; until then the deadline still applies.
                     _ = epochs.changed() => {}
                     () = tokio::time::sleep_until(take_back_at.min(deadline).into()) => {
                         shared.holds.take_back(&shared.meta, holds).await;
@@ -234,8 +233,7 @@ impl Session {
 }
 
 impl Session {
-    /// Whether a statement that was just planned must wait for the end of a barrier. In a
-    /// transaction COMMIT does.
+    /// Whether a planned statement must wait for a barrier. In a transaction, only COMMIT waits.
     pub(super) fn is_held(&self, planned: &Planned) -> bool {
         if planned.catalog.barrier.is_none() || self.exec.transaction.is_transactional() {
             return false;

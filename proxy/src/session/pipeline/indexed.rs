@@ -1,12 +1,12 @@
-//! Queries that find their rows by a global index: it is asked where they are, and only those shards are.
+//! Global index lookups, which narrow a scatter query to the shards that hold matching rows.
 
 use crate::{error::failure::Failure, execute::Executor};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Lookup, Scatter};
 use std::collections::BTreeSet;
 
-/// Leaves out the shards that have no row of interest. One is left where there is none, for the columns. In
-/// a transaction nothing is left out: its snapshots may be older than what the index says.
+/// Removes the shards without matching rows, keeping at least one for the column metadata. Does
+/// nothing in a transaction, whose snapshots may be older than the index.
 pub(super) async fn narrow(
     exec: &mut Executor,
     scatter: &mut Scatter,
@@ -24,7 +24,7 @@ pub(super) async fn narrow(
             let owner = owner.and_then(|text| std::str::from_utf8(text).ok()?.parse().ok());
             match owner.map(ShardId) {
                 Some(owner) => _ = owners.insert(owner),
-                // It belongs to no shard: all are asked.
+                // The row maps to no shard: query all shards.
                 None => return Ok(()),
             }
         }

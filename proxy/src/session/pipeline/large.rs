@@ -1,5 +1,4 @@
-//! Plans a large statement on a thread of its own, so that the other sessions of this worker thread
-//! go on meanwhile.
+//! Plans large statements on a blocking thread, so they do not stall the worker's other sessions.
 
 use super::planned::{Planned, Unplanned, runnable};
 use crate::{

@@ -1,4 +1,4 @@
-//! What a statement's execution needs beside its plan, noted while template and values are at hand.
+//! Annotates a plan with what its execution needs, while the template and values are available.
 
 use super::{planned::Noted, self_check};
 use crate::{
@@ -19,7 +19,7 @@ use shardline_router::{
 };
 
 impl Session {
-    /// A plan with all that its execution needs of the template.
+    /// Builds the annotated plan.
     pub(super) fn noted(&self, template: &Template, input: &BindInput<'_>, plan: Plan) -> Noted {
         let reading = self.reads_hold_catalog();
         let reading = reading.then(|| Box::new(self.reading(template, input, &plan)));
@@ -33,8 +33,8 @@ impl Session {
         Noted { plan, note, reading, lookup, check, timed }
     }
 
-    /// What is to be noted of a statement that writes or locks rows, or checked before it
-    /// commits by itself. Most have nothing: no transaction is open and no guard is up.
+    /// Returns the write set entry of a statement that writes or locks rows, for COMMIT or for the
+    /// autocommit lock check. Usually `None`: no transaction is open and no guard is up.
     fn note(&self, template: &Template, input: &BindInput<'_>, plan: &Plan) -> Option<Note> {
         let traits = template.traits();
         if !traits.writes && !traits.locks {
@@ -58,7 +58,7 @@ impl Session {
         };
         let spreads = self.exec.transaction.is_spread()
             || one.is_some_and(|shard| self.exec.transaction.spreads_to(shard));
-        // Of one shard alone it may be unknown what is locked there, and that is the first one that is written.
+        // Only one shard, the first one written, may have an unknown lock set.
         let only_locks = !traits.writes && self.exec.transaction.is_transactional();
         let wanted = several || only_locks || spreads || is_guarded(input.catalog, databases);
         if !wanted && !self.exec.transaction.is_transactional() {
@@ -72,7 +72,7 @@ impl Session {
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }
 
-    /// Runs a statement on one shard. What is noted of it is kept for COMMIT, or checked now.
+    /// Runs a statement on one shard. `note` is kept for COMMIT, or under autocommit checked now.
     pub(super) async fn run_noted(
         &mut self,
         run: SingleRun<'_>,

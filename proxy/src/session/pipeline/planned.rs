@@ -1,4 +1,4 @@
-//! A statement's plan with what belongs to it, or why there is none.
+//! The result of planning: an annotated plan, or the reason why there is none.
 
 use super::{reads::Reading, self_check::Check};
 use crate::{
@@ -14,41 +14,41 @@ use shardline_router::{
 use smallvec::SmallVec;
 use std::sync::Arc;
 
-/// A statement's plan, and the snapshot that it was made from and is run on.
+/// A statement's plan, and the catalog snapshot that it is planned and run on.
 pub(crate) struct Planned {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) plan: Result<Noted, Unplanned>,
 }
 
 impl Planned {
-    /// Whether it is one that ends transactions, as COMMIT and schema changes do.
+    /// Whether the statement may end a transaction, as COMMIT and DDL do.
     pub(super) fn may_end_transaction(&self) -> bool {
         matches!(&self.plan, Ok(Noted { plan: Plan::Ddl(_) | Plan::Session(_), .. }))
     }
 
-    /// Whether it is a statement on rows.
+    /// Whether the statement reads or writes rows.
     pub(super) fn runs_on_shards(&self) -> bool {
         matches!(&self.plan, Ok(Noted { plan, .. })
             if !matches!(plan, Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_)))
     }
 }
 
-/// A plan, and what of it concerns transactions over several shards.
+/// A plan, annotated with its write set and the steps that its execution needs.
 pub(crate) struct Noted {
     pub(crate) plan: Plan,
     pub(crate) note: Option<Note>,
-    /// What a read level above `local` asks first.
+    /// The preparation that a read consistency level above `local` requires.
     pub(super) reading: Option<Box<Reading>>,
-    /// What a global index is asked first.
+    /// The global index lookup to run first.
     pub(crate) lookup: Option<Box<Lookup>>,
-    /// Another way to answer it, when it is checked.
+    /// The alternative plan, if the statement is self-checked.
     pub(crate) check: Option<Box<Check>>,
-    /// Several servers would each look at their clock.
+    /// Whether the statement reads the clock on several servers.
     pub(super) timed: bool,
 }
 
 impl Unplanned {
-    /// Whether it may be a statement that writes.
+    /// Whether the statement may be a write.
     pub(super) fn may_write(&self) -> bool {
         match self {
             Unplanned::Refused(_) | Unplanned::Rewrite(..) | Unplanned::SnapshotTooOld => false,
@@ -57,19 +57,19 @@ impl Unplanned {
     }
 }
 
-/// Why there is no plan.
+/// Why a statement has no plan.
 pub(crate) enum Unplanned {
-    /// The client is told.
+    /// The statement is rejected with this error.
     Refused(SqlError),
     /// It must be rewritten first; the error applies if it cannot be.
     Rewrite(Rewrite, SqlError),
-    /// These sequence numbers have to be waited for.
+    /// The statement must wait for AUTO_INCREMENT values.
     NeedsIds { table: TableId, count: u64, above: u64 },
-    /// These moves hold what it touches.
+    /// These moves hold units that the statement uses.
     Held(SmallVec<[Seen; 1]>),
-    /// Sessions have locked what it touches.
+    /// Other sessions have locked tables that the statement uses.
     Locked(SmallVec<[SeenLock; 1]>),
-    /// It would miss rows that came to a shard after the transaction's snapshot.
+    /// The statement would miss rows that moved to a shard after the transaction's snapshot.
     SnapshotTooOld,
 }
 

@@ -1,4 +1,4 @@
-//! Statements: planned on one snapshot of the catalog and handed to what runs them.
+//! Plans each statement on one catalog snapshot and dispatches it to its executor.
 
 use super::{
     indexed, large,
@@ -35,7 +35,7 @@ use shardline_router::{
 use smallvec::SmallVec;
 use std::{future::poll_fn, sync::Arc, time::Instant};
 
-/// A server's word for a statement that it runs but does not prepare.
+/// ER_UNSUPPORTED_PS: the server can run the statement but not prepare it.
 const UNPREPARABLE: u16 = 1295;
 
 impl Session {
@@ -43,7 +43,7 @@ impl Session {
         self.statement(Statement::text(sql, position), None, Instant::now()).await
     }
 
-    /// Plans a statement and runs it; `now` is when it came.
+    /// Plans and runs a statement received at `now`.
     pub(crate) async fn statement(
         &mut self,
         statement: Statement<'_>,
@@ -82,7 +82,7 @@ impl Session {
             let quick = poll_fn(|cx| {
                 let polled = self.poll_short(&mut running, cx);
                 if polled.is_pending() && self.lets_go(&running) {
-                    // Its rows are those of now, wherever they go meanwhile.
+                    // The read has begun, so moving its rows cannot affect it.
                     catalog = None;
                 }
                 polled
@@ -99,8 +99,8 @@ impl Session {
         Box::pin(self.carry_out(planned, statement)).await
     }
 
-    /// A client takes its transaction for ended once COMMIT or ROLLBACK has returned, with or without
-    /// an error. If it stayed open, the client's next writes would join it and never be committed.
+    /// Fails a statement for lack of a lease. COMMIT and ROLLBACK still roll back: clients assume
+    /// that they end the transaction, so later writes would join it and never be committed.
     async fn refused_without_lease(
         &mut self,
         error: SqlError,
@@ -124,7 +124,7 @@ impl Session {
         error.into()
     }
 
-    /// Plans a statement, as far as nothing has to be waited for.
+    /// Plans a statement without waiting for anything.
     pub(crate) fn planned(
         &mut self,
         statement: &Statement<'_>,
@@ -163,7 +163,7 @@ impl Session {
             }
             Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
-                let text = "a statement asked twice for sequence numbers";
+                let text = "the statement requested AUTO_INCREMENT values twice";
                 return Err(SqlError::internal(text).into());
             }
         };
@@ -243,7 +243,7 @@ impl Session {
                 Box::pin(self.rehearsed(&plan, &statement, note, catalog)).await
             }
             Plan::Ddl(ddl) => {
-                // What it commits must not wait for this statement's own catalog.
+                // The implicit commit must not wait for this statement's own catalog snapshot.
                 drop(catalog);
                 Box::pin(self.ddl(&ddl, statement.sql, statement.position)).await
             }
@@ -263,7 +263,7 @@ impl Session {
         }
     }
 
-    /// Waits for what a plan lacks: sequence numbers, and units that change their shard.
+    /// Waits for AUTO_INCREMENT values, cutover holds and table locks, replanning as needed.
     pub(crate) async fn planned_anew(
         &mut self,
         planned: Planned,
@@ -284,7 +284,7 @@ impl Session {
             };
             match plan {
                 Err(Unplanned::Held(holds)) => {
-                    // What is acknowledged meanwhile must not wait for this statement.
+                    // The proxy's acknowledgements must not wait for this statement.
                     drop(catalog);
                     self.wait_for_cutover(&holds, began).await?;
                     planned = self.planned(statement, None);
@@ -304,8 +304,8 @@ impl Session {
         }
     }
 
-    /// What a client is told of a statement that is not run here: what a server says, when
-    /// no server would run it either (a misspelt word, an unknown column).
+    /// Chooses the error for an unsupported statement. If a server rejects it too (a typo, an
+    /// unknown column), the server's error is returned.
     pub(crate) async fn refusal(
         &mut self,
         error: SqlError,
@@ -319,7 +319,7 @@ impl Session {
         if !asks {
             return error.into();
         }
-        // The server's answer would tell an account about tables that it may not use.
+        // The server's error would reveal tables that the account may not use.
         if !self.views_written
             && let Err(denied) = self.check_text(sql, catalog)
         {
@@ -334,7 +334,7 @@ impl Session {
         }
     }
 
-    /// The template of a text that the account may run, on one snapshot.
+    /// Returns the statement's template on this catalog snapshot, after checking privileges.
     pub(crate) async fn template(
         &mut self,
         sql: &[u8],
@@ -349,7 +349,7 @@ impl Session {
         Ok(template)
     }
 
-    /// The same of a text whose rights were looked at.
+    /// Returns the template of a statement whose privileges are already checked.
     pub(crate) fn template_of_any(
         &self,
         sql: &[u8],
@@ -489,7 +489,7 @@ impl Session {
             }
             false => single,
         };
-        // Reads hold the catalog too: units that it names must stay where they are until then.
+        // Reads hold the catalog too, so that their units cannot move until they finish.
         let candidates: SmallVec<[ShardId; 4]> = match single.target {
             Target::Shard(shard) => SmallVec::from_slice(&[shard]),
             Target::Any => self.shards_for(statement.sql, &catalog),
@@ -513,7 +513,7 @@ impl Session {
         Ok(())
     }
 
-    /// The shards that may run this text, which any shard can run unless it names a temporary table.
+    /// Returns the candidate shards for SQL that can run anywhere unless it uses a temporary table.
     pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
         match self.exec.temporary.home_of(sql) {
             Some(home) => SmallVec::from_slice(&[home]),
@@ -529,7 +529,7 @@ impl Session {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         if let Some(load) = &write.load {
-            // The client may take its time.
+            // The client may be slow to send its file.
             drop(catalog);
             return Box::pin(self.load(load, statement)).await;
         }

@@ -1,5 +1,5 @@
-//! What `shardline_read_consistency` asks of a statement before it runs. Sessions at the level
-//! `local` never come here but for one look at their level.
+//! Enforces `shardline_read_consistency` before a statement runs. At level `local`, the only cost
+//! is one check of the level.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -22,31 +22,31 @@ use shardline_router::{
 };
 use shardline_txn::lock_key::LockCheck;
 
-/// What is to be seen to for a statement of a session whose level is not `local`.
+/// The preparation that a statement needs at a level above `local`.
 #[derive(Debug)]
 pub(crate) enum Reading {
-    /// Nothing, but that an older catalog counts as given up only when it has its answer.
+    /// None, except that the statement holds its catalog snapshot until it completes.
     Plain,
-    /// The transaction that it begins keeps its snapshots.
+    /// The statement starts a transaction, which must keep its snapshots.
     Begin,
     /// The transaction's snapshots are opened first, on all shards.
     Open(Touches),
-    /// No row of these may be undecided in the snapshot that is read.
+    /// These rows must not be in doubt in the snapshot that is read.
     Checked(Touches),
-    /// Snapshots for the statement alone, which show no transaction in part.
+    /// The statement gets its own snapshots, which show no transaction partially.
     Whole(Touches),
 }
 
-/// What a read on several shards outside a transaction sees.
+/// The guarantee for a cross-shard read outside a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Alone {
-    /// On each shard nothing that is undecided.
+    /// No shard shows in-doubt rows.
     Checked,
-    /// Nothing in part.
+    /// No transaction is partially visible.
     Whole,
 }
 
-/// What must be free of locks on which shard; `any`: where a plan runs that any shard may run.
+/// Returns the lock check for each shard of the plan. `any` is the shard for [`Target::Any`].
 fn checks_of(plan: &Plan, touches: &Touches, any: Option<ShardId>) -> Vec<(ShardId, LockCheck)> {
     let shards: Vec<ShardId> = match plan {
         Plan::Single(Single { target: Target::Shard(shard), .. }) => vec![*shard],
@@ -64,7 +64,7 @@ fn checks_of(plan: &Plan, touches: &Touches, any: Option<ShardId>) -> Vec<(Shard
 }
 
 impl Reading {
-    /// Whether the statement runs as any other.
+    /// Whether the statement needs no preparation.
     pub(crate) fn is_plain(&self) -> bool {
         match self {
             Reading::Plain => true,
@@ -74,7 +74,7 @@ impl Reading {
 }
 
 impl Session {
-    /// What the session's level, which is not `local`, asks of a planned statement.
+    /// Determines the preparation that the session's level, above `local`, requires.
     pub(super) fn reading(
         &self,
         template: &Template,
@@ -105,11 +105,11 @@ impl Session {
             ReadConsistency::Atomic if guarded && !one_shard => {
                 Reading::Whole(template.touches(input))
             }
-            // Transactions on one shard each have an order too.
+            // Even single-shard transactions are ordered relative to each other.
             ReadConsistency::Strict if reads && !one_shard => {
                 Reading::Whole(template.touches(input))
             }
-            // All that one shard shows of a transaction it shows at once.
+            // One shard shows its part of a transaction atomically.
             ReadConsistency::Strict | ReadConsistency::Atomic | ReadConsistency::Committed
                 if guarded =>
             {
@@ -125,7 +125,7 @@ impl Session {
         }
     }
 
-    /// A plain read under SERIALIZABLE locks its rows, whichever they are.
+    /// Returns the entry for a plain read under SERIALIZABLE, which may lock any row.
     pub(super) fn note_of_locking_read(&self, catalog: &Catalog) -> Option<Note> {
         if catalog.guards.is_empty()
             || !self.exec.transaction.reads_lock(self.exec.state.is_serializable())
@@ -136,13 +136,13 @@ impl Session {
         Some(Note { databases, touches: None, reads: true })
     }
 
-    /// Whether its level is another than `local`. Such reads hold their catalog to the end: a
-    /// guard that rises waits for them.
+    /// Whether the level is above `local`. Such reads hold their catalog snapshot until they
+    /// finish, so raising a guard waits for them.
     pub(super) fn reads_hold_catalog(&self) -> bool {
         self.exec.settings.read_consistency != ReadConsistency::Local
     }
 
-    /// Sees to it. None: the statement is still to be run, as any other.
+    /// Performs the preparation. `None` means that the caller must still run the statement.
     pub(super) async fn read_at_level(
         &mut self,
         reading: &Reading,
@@ -196,7 +196,7 @@ impl Session {
         entered.err().map(Err)
     }
 
-    /// A read on one shard. Outside a transaction all goes in one write.
+    /// Runs a checked read on one shard. Outside a transaction, check and read are pipelined.
     async fn read_single(
         &mut self,
         single: &Single,
@@ -224,7 +224,7 @@ impl Session {
                 Err(Failure::Sql(error))
                     if error.is_unreachable_shard() && candidates.peek().is_some() => {}
                 Ok(()) if self.exec.transaction.is_transactional() => {
-                    // The shard that was looked at is the one that is read.
+                    // Read from the shard that was checked.
                     let run = single_run(single, shard, statement);
                     return Some(self.exec.run_single(run).await);
                 }
@@ -234,7 +234,7 @@ impl Session {
         Some(Err(SqlError::no_shards().into()))
     }
 
-    /// A read on several shards outside a transaction, in one of its own.
+    /// Runs a cross-shard autocommit read in a transaction of its own.
     async fn read_alone(
         &mut self,
         plan: &Plan,
@@ -273,10 +273,10 @@ impl Session {
                 | Plan::Session(_)
                 | Plan::Rewrite(..)
                 | Plan::Refuse(_),
-            ) => Err(SqlError::internal("a read of its own was no read of several shards").into()),
+            ) => Err(SqlError::internal("expected the plan of a cross-shard read").into()),
             (Err(failure), _) => Err(failure),
         };
-        // Whatever went wrong may have ended it already.
+        // An error may already have ended the transaction.
         if self.exec.transaction.is_transactional() {
             let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
             let finished = self.exec.finish(finish).await;
@@ -286,7 +286,7 @@ impl Session {
         done
     }
 
-    /// BEGIN at a level that keeps snapshots: the isolation levels that cannot are refused.
+    /// At a level above `local`, rejects isolation levels that do not keep one snapshot.
     pub(crate) fn check_isolation(&self) -> Result<(), SqlError> {
         if self.exec.settings.read_consistency == ReadConsistency::Local {
             return Ok(());
@@ -298,8 +298,8 @@ impl Session {
         }
         Err(SqlError::not_supported(
             format!(
-                "shardline_read_consistency = {} needs a snapshot that lasts as long as the \
-                 transaction, and this one is to be {}",
+                "shardline_read_consistency = {} requires one snapshot for the whole \
+                 transaction, but the transaction would use {}",
                 self.exec.settings.read_consistency.name(),
                 chosen
             ),
@@ -308,14 +308,14 @@ impl Session {
         ))
     }
 
-    /// A transaction that BEGIN has just opened keeps its snapshots.
+    /// At a level above `local`, makes the transaction just opened by BEGIN keep its snapshots.
     pub(crate) fn keep_snapshots(&mut self) {
         if self.exec.settings.read_consistency != ReadConsistency::Local {
             self.exec.transaction.keep_snapshots();
         }
     }
 
-    /// START TRANSACTION WITH CONSISTENT SNAPSHOT: from the level `atomic` on there is one now.
+    /// START TRANSACTION WITH CONSISTENT SNAPSHOT: opens the snapshots at `atomic` and `strict`.
     pub(crate) async fn begin_snapshots(&mut self) -> Result<(), Failure> {
         match self.exec.settings.read_consistency {
             ReadConsistency::Atomic | ReadConsistency::Strict => {}
@@ -327,7 +327,7 @@ impl Session {
         drop(catalog);
         if opened.is_err() && self.exec.transaction.is_transactional() {
             let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
-            // What failed first is what the client is told.
+            // Report the first error.
             let _ = self.exec.finish(finish).await;
         }
         opened
@@ -337,7 +337,7 @@ impl Session {
         self.check_isolation()?;
         if !self.exec.transaction.branches().is_empty() {
             return Err(SqlError::not_supported(
-                "the open transaction has not kept its first snapshot",
+                "the open transaction did not keep its first snapshot",
                 "COMMIT or ROLLBACK it first",
             ));
         }

@@ -1,5 +1,5 @@
-//! Statements that are transactions of their own, and of which nothing remains since another transaction was
-//! in the way: they are run again, as one server would have let them wait.
+//! Retries autocommit statements that were fully rolled back after a conflict with another
+//! transaction. A single server would have made them wait instead.
 
 use super::planned::{Noted, Planned};
 use crate::{
@@ -13,18 +13,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often a statement is run again.
+/// Maximum retries of a statement.
 const REPEATS_MAX: u32 = 20;
-/// No statement is begun again after so long.
+/// No retry starts after this much time.
 const REPEATS_FOR: Duration = Duration::from_secs(10);
-/// The longest pause before the first repeat; two that are in each other's way pause differently.
+/// Maximum pause before the first retry. It is randomized to separate conflicting statements.
 const PAUSE_MS_MAX: u64 = 10;
 
 impl Planned {
-    /// Whether it writes, and tells the client nothing before it is done.
+    /// Whether the statement is a write that sends the client nothing until it completes.
     fn is_silent_write(&self) -> bool {
         match &self.plan {
-            // A client sends its file once.
+            // LOAD DATA cannot be retried: the client sends its file only once.
             Ok(Noted { plan: Plan::Write(write), .. }) => write.load.is_none(),
             Ok(Noted { plan: Plan::Rehearse(_), .. }) => true,
             Ok(Noted { plan: Plan::Single(Single { traits, .. }), .. }) => {
@@ -46,8 +46,8 @@ impl Planned {
 }
 
 impl Session {
-    /// Runs a planned statement, again where nothing of it remains. When its transaction is over with it, the client
-    /// is told that, whatever a shard has refused first: it would go on, and its next write would stand alone.
+    /// Runs a planned statement, retrying when safe. If a failure ends the transaction, the error
+    /// says so, whatever its cause; otherwise the client's next write would run outside it.
     pub(crate) async fn carry_out(
         &mut self,
         planned: Planned,
@@ -65,7 +65,7 @@ impl Session {
         }
     }
 
-    /// A query whose merge was given up brings its rows to one server.
+    /// Reruns a query whose merge was abandoned as a compute plan.
     async fn carry_out_unmerged(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
         self.exec.shared.metrics.unmerged();
         self.exec.values.is_unmerged = true;
@@ -82,7 +82,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let own = !self.exec.transaction.is_transactional() && planned.is_silent_write();
         let was_open = self.exec.transaction.is_open();
-        // What has other statements inside is never done twice.
+        // A statement that contains other statements never runs twice.
         let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
         let mut repeats = 0;
@@ -93,7 +93,7 @@ impl Session {
                 && is_plain
                 && (self.exec.transaction.is_open() || !was_open)
             {
-                tracing::debug!(%error, "a merge is given up; its rows are brought to one server");
+                tracing::debug!(%error, "merge abandoned; falling back to a compute plan");
                 return Box::pin(self.carry_out_unmerged(statement)).await;
             }
             let kill = &self.exec.registration.kill;
@@ -110,7 +110,7 @@ impl Session {
             };
             let enough = repeats == REPEATS_MAX || began.elapsed() >= REPEATS_FOR;
             if !own || !left_nothing || enough {
-                // Whoever answers tells a victim of its deadlock, so the switch stays as it is.
+                // The caller reports the deadlock to the victim, so leave the kill switch set.
                 return done;
             }
             if is_victim {

@@ -1,5 +1,6 @@
-//! `shardline_read_from`: reads that commit nothing and lock nothing go to replicas where a session wants that. It never
-//! sees less than it has seen or written before, nor a shard as it was before rows or schemas changed places.
+//! `shardline_read_from`: routes non-locking autocommit reads to replicas on request. A session
+//! never sees data older than it has already read or written, nor a shard's state from before a
+//! data move or schema change.
 
 use super::planned::{Noted, Planned};
 use crate::execute::Executor;
@@ -13,7 +14,7 @@ fn only_reads(traits: Traits) -> bool {
     !traits.writes && !traits.locks && !traits.locks_names
 }
 
-/// Puts replicas in place of the shards of a plan, where it may be run there and they have caught up.
+/// Redirects the plan to replicas, if it is eligible and they have caught up.
 pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned) {
     let Planned { catalog, plan } = planned;
     let noted = match plan {
@@ -61,7 +62,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
     let since = since.map_or(oldest, |since| since.max(oldest));
     let (from, session) = (exec.settings.read_from, exec.registration.id);
     let reading = Reading { from, catalog, session };
-    // All are asked before any is waited for.
+    // Query all replicas before waiting for any.
     let mut readers: SmallVec<[_; 4]> = SmallVec::new();
     for target in targets {
         let Some(reader) = pools.reader(*target, reading) else {
@@ -86,7 +87,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut Planned)
         && let Plan::Single(Single { target, .. }) = &mut noted.plan
         && matches!(target, Target::Shard(shard) if *shard == any)
     {
-        // No replica has taken it: where its shard is down, others can answer.
+        // No replica took the read: let other shards serve it if this one is down.
         *target = Target::Any;
     }
 }

@@ -1,5 +1,5 @@
-//! Statements that are written anew before they are planned: those with views or numbers of sequences, searches WITH QUERY EXPANSION,
-//! and those whose parameters or names have to be written in another way.
+//! Statements that are rewritten before planning: those with views, sequence values or WITH QUERY
+//! EXPANSION, and those whose parameters must be inlined or whose identifiers must be transcoded.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -18,7 +18,7 @@ use shardline_router::{
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
 impl Session {
-    /// Runs a statement of which the router has asked for another text, or tells why it is refused.
+    /// Rewrites and runs a statement if the router's error requests that; otherwise reports it.
     pub(super) async fn rewritten(
         &mut self,
         rewrite: Rewrite,
@@ -48,7 +48,7 @@ impl Session {
         }
     }
 
-    /// The text of a statement with its parameters written out.
+    /// Returns the statement's SQL with its parameters inlined.
     pub(crate) fn with_literals<'a>(
         &self,
         statement: &Statement<'a>,
@@ -61,7 +61,7 @@ impl Session {
         Ok(Cow::Owned(with_values(statement.sql, self.exec.mode, &values)?))
     }
 
-    /// Runs a statement with its views written out.
+    /// Runs a statement with its views inlined.
     async fn through_views(
         &mut self,
         statement: Statement<'_>,
@@ -76,7 +76,7 @@ impl Session {
         if Lexer::tokenize(statement.sql, self.exec.mode)
             .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
         {
-            // A server says whether rows may be changed through it.
+            // Let a server check that the view is updatable.
             self.prepare_on_shard(statement.sql, &catalog).await?;
         }
         drop(catalog);
@@ -91,7 +91,7 @@ impl Session {
         done
     }
 
-    /// The text with its views written out, and whether it must not see the session's temporary tables, which hide theirs.
+    /// Inlines views. The flag is set if temporary tables shadow their tables and must be hidden.
     pub(crate) fn without_views(
         &self,
         sql: &[u8],
@@ -103,7 +103,7 @@ impl Session {
             utf8: self.exec.state.names().client_is_utf8(),
             catalog: &self.exec.temporary.over_all(catalog),
         };
-        // It needs neither those tables nor their connection.
+        // The statement needs neither the temporary tables nor their connection.
         let is_apart = self.exec.temporary.is_any()
             && catalog.under.is_none()
             && !self.exec.transaction.is_transactional();
@@ -116,27 +116,28 @@ impl Session {
         written.map_err(|refusal| SqlError::refused(&refusal))
     }
 
-    /// Takes an INSERT's numbers, then runs it with them.
+    /// Fetches an INSERT's sequence values, then runs it with them inlined.
     pub(super) async fn numbers_first(
         &mut self,
         statement: Statement<'_>,
         numbers: Numbers<'_>,
     ) -> Result<(), Failure> {
         let taken = self.rows(&numbers.query()).await?.rows;
-        let row = taken.first().ok_or_else(|| SqlError::internal("a sequence gave no number"))?;
+        let row =
+            taken.first().ok_or_else(|| SqlError::internal("a sequence returned no value"))?;
         let text = numbers.written(row.iter().map(|number| number.as_deref().unwrap_or(b"NULL")));
         self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
     }
 
-    /// Asks all shards for the texts that a search finds, then runs the statement with their words.
+    /// WITH QUERY EXPANSION: searches all shards, then searches again with the matches' words.
     async fn search_twice(
         &mut self,
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         let expansion = Expansion::of(statement.sql, statement.literals, &self.view(), &catalog);
-        let expansion =
-            expansion.ok_or_else(|| SqlError::internal("a search is not found again"))?;
+        let expansion = expansion
+            .ok_or_else(|| SqlError::internal("cannot locate the WITH QUERY EXPANSION search"))?;
         drop(catalog);
         let found = self.rows(&expansion.query).await?.rows;
         let text = expansion.expanded(found.iter().flatten().filter_map(Option::as_deref));

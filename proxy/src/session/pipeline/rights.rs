@@ -1,5 +1,5 @@
-//! What the session's account may do. Servers are asked by accounts of the proxy's own, so it is looked at here,
-//! before anything reaches them.
+//! Privilege checks for the session's account. Servers see only the proxy's backend accounts, so
+//! privileges are enforced here, before a statement reaches them.
 
 use crate::{cluster::peers::PEER_USER, error::SqlError, session::Session};
 use shardline_model::{
@@ -16,7 +16,7 @@ use shardline_router::{
     template::Template,
 };
 
-/// Whether an account may do everything, as of a version of the catalog.
+/// Whether the account is exempt from privilege checks, cached for one catalog version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Known {
     planned: Epoch,
@@ -24,7 +24,7 @@ pub(crate) struct Known {
 }
 
 impl Session {
-    /// Whether the account may do everything, so that nothing has to be asked. Most may.
+    /// Whether privilege checks can be skipped, as they can for most accounts. Cached.
     #[inline]
     pub(super) fn may_everything(&mut self, catalog: &Catalog) -> bool {
         match self.known_rights {
@@ -41,7 +41,7 @@ impl Session {
         self.rights(catalog).is_all() && !self.exec.shared.limited_definers.exist(catalog)
     }
 
-    /// With those of the roles that the session has taken on.
+    /// Returns the effective privileges, including those of the active roles.
     pub(crate) fn rights<'c>(&self, catalog: &'c Catalog) -> Held<'c> {
         match self.user == PEER_USER {
             true => Held::own(&held::EVERYTHING),
@@ -88,20 +88,20 @@ impl Session {
         }
     }
 
-    /// Whether the account may do something everywhere.
+    /// Whether the account has these global privileges.
     pub(crate) fn may(&self, privileges: Privileges) -> bool {
         self.rights(&self.exec.catalog()).everywhere().contains(privileges)
     }
 
-    /// Refuses a statement that the account may not run; `template` is that of the text. Returns
-    /// whether the backend connection needs its privileged role for it.
+    /// Checks the privileges for `sql`, whose template is `template`. Returns whether the backend
+    /// connection needs its privileged role.
     pub(super) fn check_template(
         &self,
         template: &Template,
         sql: &[u8],
         catalog: &Catalog,
     ) -> Result<bool, SqlError> {
-        // What a statement needs is not even asked for those who may do everything.
+        // Do not even compute the required privileges for an exempt account.
         if self.needs_no_check(catalog) {
             return Ok(true);
         }
@@ -138,7 +138,7 @@ impl Session {
         Ok(is_super || needs.iter().any(Need::needs_backend_role))
     }
 
-    /// Refuses to show what is in a database in which the account has no right at all.
+    /// Rejects access to a database on which the account has no privilege at all.
     pub(crate) fn check_reach(&self, database: &str, catalog: &Catalog) -> Result<(), SqlError> {
         self.check_needs(&[Need::Any { database: database.to_owned() }], catalog)
     }

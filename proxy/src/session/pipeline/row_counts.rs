@@ -14,7 +14,7 @@ pub(crate) fn is_at(tokens: &Tokens<'_>, index: usize) -> bool {
     is(1, "LIMIT") || is(1, "OFFSET") || is(2, "FETCH") || (behind_comma && is(3, "LIMIT"))
 }
 
-/// The numbers, from 0, of a statement's parameters that are row counts.
+/// Returns the zero-based indexes of the parameters that are row counts.
 pub(crate) fn parameters(sql: &[u8], mode: SqlMode) -> Box<[usize]> {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return Box::default() };
     let all = (0..tokens.len()).filter(|index| tokens.kind(*index) == Some(TokenKind::Parameter));

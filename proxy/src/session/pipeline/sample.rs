@@ -1,15 +1,15 @@
-//! The text of a slow statement with its values: for those who may see them, and for the servers' plan of it.
+//! Samples a slow statement with its values, for authorized users and for EXPLAIN on the servers.
 
 use crate::session::{Session, parameters, statements::named::with_values};
 use shardline_router::literal_text;
 use shardline_wire::{command::Command, statement::Execute};
 use std::{borrow::Cow, sync::Arc};
 
-/// Longer ones are not kept.
+/// Longer statements are not sampled.
 const BYTES_MAX: usize = 4_096;
 
 impl Session {
-    /// The text of a command that has ended; None when it is long or not in UTF-8.
+    /// Returns the SQL of a completed command; `None` if it is too long or not UTF-8.
     pub(crate) fn sample(&self, command: &[u8]) -> Option<Arc<str>> {
         if command.len() > BYTES_MAX || self.wide.is_some() {
             return None;
@@ -25,7 +25,7 @@ impl Session {
         Some(text.into())
     }
 
-    /// A prepared statement with the values of its last execution.
+    /// Returns a prepared statement's SQL with the values of its last execution inlined.
     fn executed(&self, id: u32, payload: &[u8]) -> Option<Vec<u8>> {
         let prepared = self.statements.get(id)?;
         if prepared.had_long || prepared.sql.len() > BYTES_MAX {

@@ -1,5 +1,5 @@
-//! `shardline_self_check_ratio`: a share of the reads that several shards answer is answered once more, by one server from
-//! the shards' rows, in the same snapshots. Both must say the same.
+//! `shardline_self_check_ratio`: a fraction of cross-shard reads is run again as a compute plan, in
+//! the same snapshots. The two results must match.
 
 use crate::{
     error::{
@@ -21,15 +21,15 @@ use shardline_router::{
 };
 use std::sync::Arc;
 
-/// Another way to answer a read.
+/// An alternative plan that verifies a read's result.
 #[derive(Debug)]
 pub(crate) struct Check {
     pub(crate) compute: Compute,
-    /// The statement without its values.
+    /// The statement's digest, without literal values.
     pub(crate) text: Arc<str>,
 }
 
-/// Another way to answer a read of several shards, when it is one of those that are answered twice.
+/// Returns the alternative plan for a cross-shard read, if it is sampled for a self-check.
 pub(crate) fn check(
     exec: &Executor,
     template: &Template,
@@ -46,7 +46,7 @@ pub(crate) fn check(
     Some(Box::new(Check { compute, text: template.digest().text.clone() }))
 }
 
-/// Answers a read, and then sees whether the other way would have given the same.
+/// Runs a read, then compares its result with that of the alternative plan.
 pub(super) async fn read_twice(
     exec: &mut Executor,
     scatter: &Scatter,
@@ -62,7 +62,7 @@ pub(super) async fn read_twice(
     let summed = exec.summed.take();
     let mut lost: Option<ClientLost> = None;
     if let (Ok(()), Some(summed), true) = (&run, summed, exec.transaction.is_transactional()) {
-        // The client does not wait for it.
+        // Flush first, so that the client does not wait for the check.
         lost = exec.client.flush(&exec.registration.kill).await.err();
         let first = shards.first().copied().ok_or_else(SqlError::no_shards)?;
         let run = single_run(&check.compute.statement, first, statement);
@@ -71,14 +71,14 @@ pub(super) async fn read_twice(
             Err(Failure::Client(client)) => lost = Some(client),
             Err(failure) => {
                 exec.shared.self_checks.counted[2].increment(1);
-                tracing::debug!(?failure, "a read was not checked");
+                tracing::debug!(?failure, "self-check abandoned");
             }
         }
     }
-    // Whatever went wrong may have ended it already.
+    // An error may already have ended the transaction.
     if exec.transaction.is_transactional() {
         let finish = exec.transaction.finish(Verb::Rollback, Chain::No);
-        // The answer is told by now.
+        // The response has already been sent.
         let _ = exec.finish(finish).await;
     }
     exec.in_use = None;

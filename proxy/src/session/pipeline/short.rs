@@ -1,7 +1,6 @@
-//! The short way of a statement, which nearly all of a busy session take: one shard has it
-//! all, an idle connection to it has the session's state already, and the answer is
-//! forwarded as it is. Nothing here waits but for the sockets. Whatever turns out to need
-//! more goes on the long way, from where it stands.
+//! The fast path, which nearly all statements of a busy session take: the statement targets one
+//! shard, an idle connection already has the session's state, and the response is forwarded
+//! unchanged. It waits only on sockets. A statement that needs more continues on the slow path.
 
 use crate::{
     error::failure::{BackendFailure, Failure, server_error},
@@ -26,13 +25,13 @@ use std::{
     time::Instant,
 };
 
-/// A statement on its way to a shard and back.
+/// A statement in flight on the fast path.
 pub(super) struct Running {
     connection: PooledConnection,
     relaying: Relaying,
     access: Access,
     insert_id: InsertId,
-    /// As in its traits.
+    /// Rows skipped by OFFSET, which FOUND_ROWS() counts too.
     offset: u32,
     /// Whether all of the statement was sent.
     sent: bool,
@@ -45,8 +44,8 @@ impl Running {
 }
 
 impl Session {
-    /// Queues a statement on a connection to its shard. None when it has to go the long way;
-    /// nothing has happened then.
+    /// Queues a statement on a connection to its shard. Returns `None`, having sent nothing, if it
+    /// needs the slow path.
     pub(super) fn begin_short(
         &mut self,
         single: &Single,
@@ -65,7 +64,7 @@ impl Session {
             return None;
         }
         if let Some(note) = note {
-            // Outside a transaction it is checked.
+            // Outside a transaction the statement needs a lock check, on the slow path.
             let kept = self.exec.transaction.is_transactional()
                 && self.exec.written.note(shard, note).is_ok();
             if !kept {
@@ -100,7 +99,7 @@ impl Session {
         })
     }
 
-    /// Whether the server's answer has the insert id that the client is to see, and no sequence has to be waited for.
+    /// Whether the server's insert id is right for the client and no sequence wait is needed.
     fn is_told_by_server(&self, single: &Single) -> bool {
         match single.insert_id {
             InsertId::None | InsertId::FromServer | InsertId::IfGenerated { .. } => true,
@@ -128,7 +127,7 @@ impl Session {
         number.is_some_and(|number| outgoing.queue(connection, number).is_ok())
     }
 
-    /// Sends the statement and forwards the answer.
+    /// Sends the statement and forwards the response.
     pub(super) fn poll_short(
         &mut self,
         running: &mut Running,
@@ -147,16 +146,14 @@ impl Session {
         running.relaying.poll_quick(connection.wire(), &mut self.exec.client, kill, cx)
     }
 
-    /// Whether the answer has begun of a read outside a transaction, which then needs its
-    /// catalog no more.
+    /// Whether an autocommit read has started to respond, so its catalog can be released.
     pub(super) fn lets_go(&self, running: &Running) -> bool {
         !running.access.writes
             && running.relaying.has_begun()
             && !self.exec.transaction.is_transactional()
     }
 
-    /// Whether a response that was forwarded to its end leaves nothing to be asked, and ends
-    /// no transaction.
+    /// Whether a fully forwarded response needs no follow-up query and ends no transaction.
     pub(super) fn is_plain_end(&self, running: &Running) -> bool {
         let end = running.relaying.followed();
         if end.kind == EndKind::Err {
@@ -167,7 +164,7 @@ impl Session {
         stays && end.warnings == 0 && !is_beyond_rows(running.offset, end)
     }
 
-    /// After a plain end: keeps what the session must know, and gives the connection back.
+    /// Completes a fast-path statement: updates the session, and holds or releases the connection.
     pub(super) fn end_short(&mut self, running: Running) -> Result<(), Failure> {
         let Running { mut connection, mut relaying, access, insert_id, offset, .. } = running;
         let (end, error) = relaying.end(connection.wire(), &mut self.exec.client);
@@ -189,7 +186,7 @@ impl Session {
         if failed { Err(Failure::Answered) } else { Ok(()) }
     }
 
-    /// The long way from here on.
+    /// Continues a fast-path statement on the slow path.
     pub(super) async fn leave_short(
         &mut self,
         running: Running,
@@ -204,7 +201,7 @@ impl Session {
             Quick::Failed(RelayFailure::Backend { reason, sent }) => Attempt::Lost(reason, sent),
             Quick::Failed(RelayFailure::Client(lost)) => Attempt::Client(lost),
         };
-        // As on the long way: a read whose answer has not begun is sent once more.
+        // As on the slow path, a read whose response has not begun is retried once.
         let again = !access.writes;
         match self.exec.attempted(connection, &run, attempt, again).await {
             Some(outcome) => outcome,

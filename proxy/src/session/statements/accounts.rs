@@ -1,4 +1,4 @@
-//! CREATE USER, GRANT and their kin: they change the catalog, and no server hears of them.
+//! Account statements (CREATE USER, GRANT, ...). They change the catalog and reach no server.
 
 mod roles;
 
@@ -20,7 +20,7 @@ use shardline_router::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// How often a statement is tried while others change the same accounts.
+/// Maximum attempts of a statement that races with other changes to the same accounts.
 const ATTEMPTS: usize = 20;
 /// ER_USER_CREATE_EXISTS.
 const THERE_ALREADY: u16 = 1973;
@@ -70,7 +70,7 @@ impl Session {
         Err(SqlError::accounts_not_changed(&last).into())
     }
 
-    /// What such a statement needs. Everybody may give the own account another password.
+    /// Returns the required privileges. Changing one's own password requires none.
     fn needs_of(&self, statement: &AccountStatement) -> Vec<Need> {
         let manages = Need::Everywhere(Privileges::CREATE_USER);
         let is_own = |login: &Login| login.user.as_ref().is_none_or(|user| *user == self.user);
@@ -112,7 +112,7 @@ impl Session {
         }
     }
 
-    /// SHOW GRANTS. Those of others are shown to who may read `mysql.user`.
+    /// Runs SHOW GRANTS. Showing another account's grants requires SELECT on `mysql`.
     pub(super) fn grants_table(&self, user: Option<&str>) -> Result<Table, SqlError> {
         let user = user.unwrap_or(&self.user);
         let catalog = self.exec.catalog();
@@ -136,7 +136,7 @@ impl Session {
     }
 }
 
-/// Whether rights on everything are granted or revoked.
+/// Whether the statement grants or revokes global privileges.
 fn is_on_everything(statement: &AccountStatement) -> bool {
     match statement {
         AccountStatement::Grant { grant, .. } | AccountStatement::Revoke { grant, .. } => {
@@ -146,14 +146,14 @@ fn is_on_everything(statement: &AccountStatement) -> bool {
     }
 }
 
-/// Who grants something has it, and may pass it on.
+/// Granting a privilege requires holding it, plus GRANT OPTION.
 fn needed_to_grant(grant: &Grant) -> Need {
     let privileges = grant.privileges.union(Privileges::GRANT_OPTION);
     match &grant.scope {
         Scope::Everywhere => Need::Everywhere(privileges),
         Scope::Database(name) => match literal(name) {
             Some(name) => Need::Database { name, privileges },
-            // It may fit more than any right but one on everything.
+            // A pattern may match databases that only a global privilege covers.
             None => Need::Everywhere(privileges),
         },
         Scope::Table { database, table } => {
@@ -163,14 +163,14 @@ fn needed_to_grant(grant: &Grant) -> Need {
     }
 }
 
-/// The one database that a pattern fits, if it is one.
+/// Returns the database name if the pattern has no unescaped wildcard.
 fn literal(pattern: &str) -> Option<String> {
     let plain = pattern.replace("\\_", "\0").replace("\\%", "\u{1}");
     let is_one = !plain.contains(['%', '_']);
     is_one.then(|| plain.replace('\0', "_").replace('\u{1}', "%"))
 }
 
-/// The accounts as a statement changes them.
+/// A working copy of the accounts that collects one statement's changes.
 struct Book<'a> {
     catalog: &'a Catalog,
     /// The session's own account.
@@ -201,18 +201,18 @@ impl<'a> Book<'a> {
         login.user.clone().unwrap_or_else(|| self.own.to_owned())
     }
 
-    /// An account that somebody logs in as; a role is none.
+    /// Returns the login account with this name; `None` for a role.
     fn account(&self, name: &str) -> Option<User> {
         self.user(name).filter(|user| !user.admission.is_role)
     }
 
-    /// An account with the statement's password, if it gives one.
+    /// Applies the statement's password, if any, to the account.
     fn logged_in(&self, user: User, login: &Login) -> Result<User, SqlError> {
         match (&login.password, login.method) {
             (None, _) => Ok(user),
             (Some(password), LoginMethod::Ed25519) => Ok(with_ed25519(user, &password.0)),
             (Some(password), LoginMethod::Usual) => with_password(user, &password.0)
-                .map_err(|error| SqlError::internal(format!("no password can be kept: {error}"))),
+                .map_err(|error| SqlError::internal(format!("cannot store the password: {error}"))),
         }
     }
 
@@ -308,7 +308,7 @@ impl<'a> Book<'a> {
             AccountStatement::SetDefaultRoles { roles, accounts } => {
                 return self.set_default_roles(roles, accounts);
             }
-            // Of the session, not of an account.
+            // SET ROLE changes the session, not an account.
             AccountStatement::SetRoles(_) => return Ok(()),
         };
         match failed.is_empty() {

@@ -1,5 +1,5 @@
-//! Changes of definitions, accounts and rights leave two lines in the cluster's audit log: that they were asked for,
-//! and what became of them. What cannot be noted is not done.
+//! Audit logging for changes to schemas, accounts and privileges. Each change writes two entries:
+//! the request and its outcome. If the request cannot be logged, the change is not made.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -12,14 +12,14 @@ use shardline_model::{
 use shardline_router::digest::Digest;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What is kept of a text.
+/// Maximum length of a logged text, in bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
 
-/// What of the cluster a statement changes.
+/// The category of an audited statement.
 #[derive(Clone, Copy)]
 pub(super) enum Concern {
     Schema,
-    /// A table with rows of a query.
+    /// CREATE TABLE .. SELECT.
     FilledTable,
     Accounts,
     Routines,
@@ -27,7 +27,7 @@ pub(super) enum Concern {
 }
 
 impl Concern {
-    /// The name of the operation in the log.
+    /// The operation name in the audit log.
     fn name(self) -> &'static str {
         match self {
             Concern::Schema | Concern::FilledTable => "changeSchema",
@@ -37,7 +37,7 @@ impl Concern {
         }
     }
 
-    /// Whether its texts may have passwords or what is in rows.
+    /// Whether the SQL text may contain passwords or row data.
     fn has_secrets(self) -> bool {
         matches!(self, Concern::FilledTable | Concern::Accounts)
     }
@@ -47,7 +47,7 @@ fn cut(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
 }
 
-/// An error's text without what it quotes: that may be a value of a row.
+/// Masks the quoted part of an error message, which may contain row data.
 fn without_values(message: &str) -> String {
     match (message.find('\''), message.rfind('\'')) {
         (Some(first), Some(last)) if first < last => {
@@ -62,7 +62,7 @@ fn since_1970() -> std::time::Duration {
 }
 
 impl Session {
-    /// Makes a change between its two lines.
+    /// Runs `change`, logging the request before it and the outcome after it.
     pub(super) async fn audited(
         &mut self,
         concern: Concern,
@@ -75,7 +75,7 @@ impl Session {
         done
     }
 
-    /// Secrets are noted as marks in their place.
+    /// Logs the request. Literals that may be secret are replaced by placeholders.
     async fn note_asked(&self, concern: Concern, sql: &[u8]) -> Result<AuditNote, SqlError> {
         let detail = match concern.has_secrets() {
             false => cut(&String::from_utf8_lossy(sql)),
@@ -108,7 +108,7 @@ impl Session {
             .map_err(|error| SqlError::metadata_unavailable("the audit log", &error.to_string()))
     }
 
-    /// Notes what became of it.
+    /// Logs the outcome.
     async fn note_ended(&self, asked: AuditNote, done: &Result<(), Failure>) {
         let (phase, detail) = match done {
             Ok(()) => (AuditPhase::Done, String::new()),
@@ -117,12 +117,12 @@ impl Session {
                 (AuditPhase::Refused, cut(&format!("{}: {text}", error.number)))
             }
             Err(Failure::Answered) => (AuditPhase::Refused, String::new()),
-            Err(Failure::Client(_)) => (AuditPhase::Refused, "the client is gone".to_owned()),
+            Err(Failure::Client(_)) => (AuditPhase::Refused, "the client disconnected".to_owned()),
         };
         let note = AuditNote { unix_s: since_1970().as_secs(), phase, detail, ..asked };
         if let Err(error) = self.exec.shared.meta.propose(Change::NoteAudit(note)).await {
-            // The line before says that it was asked for.
-            tracing::error!(%error, "what became of a change is not in the audit log");
+            // The request itself is already logged.
+            tracing::error!(%error, "cannot write the outcome of a change to the audit log");
         }
     }
 }

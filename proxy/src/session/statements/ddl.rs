@@ -1,5 +1,5 @@
-//! Schema changes: what a statement means is found out here, tried without rows, and written into the
-//! catalog. The shards make it as a job of the cluster (`crate::schema_change`). Modules in reading order.
+//! Schema changes. A statement is analyzed, dry-run on an empty table and registered in the
+//! catalog; a cluster job then applies it on the shards. Modules are listed in reading order.
 
 mod prepare;
 
@@ -50,7 +50,7 @@ use shardline_wire::{OkPacket, Status};
 use std::time::Instant;
 
 impl Session {
-    /// Runs a schema change and answers.
+    /// Runs a DDL statement and responds to the client.
     pub(crate) async fn ddl(
         &mut self,
         ddl: &Ddl,
@@ -162,7 +162,7 @@ impl Session {
         Ok(())
     }
 
-    /// Drops the table that another one is to replace, as soon as nothing is wrong with the new one.
+    /// For CREATE OR REPLACE: validates the new table, then drops the old one.
     async fn make_way(
         &mut self,
         ddl: &Ddl,
@@ -181,7 +181,7 @@ impl Session {
         self.drop_tables(std::slice::from_ref(table), true, deadline).await
     }
 
-    /// IF [NOT] EXISTS makes a note of what is an error otherwise.
+    /// Returns `error`, or downgrades it to a note if IF [NOT] EXISTS was given.
     pub(super) fn exists_already(
         &mut self,
         tolerated: bool,
@@ -190,14 +190,14 @@ impl Session {
         if !tolerated {
             return Err(error.into());
         }
-        // The shards may have said so already.
+        // The shards may already have returned the note.
         if self.exec.diagnostics.count() == 0 {
             self.exec.tell_note(error.number, error.message);
         }
         Ok(())
     }
 
-    /// What DROP TABLE says of tables that are not there.
+    /// Reports the missing tables of a DROP TABLE.
     pub(super) fn unknown_tables<'t>(
         &mut self,
         missing: impl Iterator<Item = &'t TableName>,
@@ -213,7 +213,7 @@ impl Session {
         self.exec.shared.sequences.retain(|table| catalog.table_by_id(table).is_some());
     }
 
-    /// Makes and fills the table, and answers. When it cannot be filled it is dropped again.
+    /// Creates and fills the table, then responds. Drops the table if filling it fails.
     pub(super) async fn create_filled(
         &mut self,
         filled: Filled<'_>,
@@ -241,7 +241,7 @@ impl Session {
         let create =
             rehearsal::rehearse_query(&mut self.exec, shard, table, &ddl.sql, query).await?;
         let DdlKind::CreateTableAs { sharding, .. } = &ddl.kind else {
-            return Err(SqlError::internal("a schema change of another kind").into());
+            return Err(SqlError::internal("unexpected kind of schema change").into());
         };
         let kind = DdlKind::CreateTable {
             table: table.clone(),
@@ -277,11 +277,11 @@ async fn read_definition(
 
 /// Running statements on shards.
 
-/// Errors of the servers for something that is not there to be dropped.
+/// Server error numbers for dropping an object that does not exist.
 const NO_DATABASE_TO_DROP: u16 = 1008;
 const NO_TABLE_TO_DROP: u16 = 1051;
 
-/// A table to be made.
+/// A table to be created.
 #[derive(Clone, Copy)]
 struct NewTable<'a> {
     table: &'a TableName,
@@ -290,7 +290,7 @@ struct NewTable<'a> {
 }
 
 impl NewTable<'_> {
-    /// The clause decides; then the table it is like; then a rule; then it is single.
+    /// Chooses the sharding: from the clause, else the LIKE table, else a rule, else single.
     fn sharding(
         &self,
         definition: &Definition,
@@ -312,7 +312,7 @@ impl NewTable<'_> {
     }
 }
 
-/// Refuses a change of tables whose rows are on their way, before any shard makes it.
+/// Rejects DDL on tables whose rows are being moved, before any shard applies it.
 fn check_rests(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
     let check = |table: &TableName| catalog.check_table_rests(&table.database, &table.table);
     let rests = match kind {
@@ -321,7 +321,7 @@ fn check_rests(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
             let mut tables = catalog.databases.get(name).into_iter().flat_map(|d| d.tables.keys());
             tables.try_for_each(|table| catalog.check_table_rests(name, table))
         }
-        // A table that is colocated with one that moves is refused by the catalog.
+        // The catalog rejects a new table that is colocated with one being moved.
         DdlKind::CreateTable { .. } | DdlKind::CreateTableAs { .. } => Ok(()),
         // Views have no rows.
         DdlKind::CreateView { .. } | DdlKind::DropViews { .. } => Ok(()),
@@ -356,7 +356,7 @@ fn rename(old: &TableName, new: &TableName) -> Change {
     }
 }
 
-/// The change that an ALTER makes.
+/// Builds the catalog change for an ALTER TABLE.
 fn replacement(table: &TableName, definition: Definition) -> Change {
     let Definition { columns, unique_keys, auto_increment } = definition;
     Change::ReplaceTable {
@@ -368,28 +368,28 @@ fn replacement(table: &TableName, definition: Definition) -> Change {
     }
 }
 
-/// The statement in its parts.
+/// The parts of a `CREATE TABLE .. SELECT` statement.
 pub(super) struct Filled<'a> {
     pub(crate) ddl: &'a Ddl,
     pub(crate) table: &'a TableName,
     pub(super) if_not_exists: bool,
     pub(super) filling: Filling,
-    /// Its text, in the client's character set.
+    /// The SELECT, in the client character set.
     pub(crate) query: &'a [u8],
 }
 
-/// The names of a query's columns, quoted.
+/// Returns the quoted names of a query's columns.
 pub(crate) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError> {
     let names = prepared.columns.iter().map(|column| {
         let name = String::from_utf8(column.name.to_vec());
         name.map(|name| quote_identifier(&name))
     });
     names.collect::<Result<_, _>>().map_err(|_| {
-        SqlError::not_supported("a column's name is not in UTF-8", "SET NAMES utf8mb4 first")
+        SqlError::not_supported("a column name is not valid UTF-8", "SET NAMES utf8mb4 first")
     })
 }
 
-/// Appends the query to the head of a CREATE TABLE, so that the table gets its columns and none of its rows.
+/// Appends the query to a CREATE TABLE prefix, so that the table gets its columns but no rows.
 pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
     let with = query.get(..4).is_some_and(|word| word.eq_ignore_ascii_case(b"with"));
     let (before, behind): (&[u8], &[u8]) = match with {
@@ -401,7 +401,7 @@ pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
     head.extend_from_slice(behind);
 }
 
-/// The statement that brings the query's rows to the table.
+/// Builds the statement that inserts the query's rows into the table.
 pub(crate) fn insert(
     filling: Filling,
     table: &TableName,

@@ -1,4 +1,4 @@
-//! EXPLAIN SHARDING: the text form of a plan, and how many rows the shards expect to send where they are brought to one server.
+//! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
 
 use super::show::explained;
 use crate::{
@@ -12,7 +12,7 @@ use shardline_router::{
 };
 
 impl Session {
-    /// Nothing is run, and no numbers are taken from a sequence: those it shows are made up.
+    /// Explains a statement without running it. Sequence values in the plan are placeholders.
     pub(super) async fn explain(&mut self, sql: &[u8]) -> Result<Table, Failure> {
         let catalog = self.exec.catalog_of(sql);
         let (snapshot, values) = (catalog.clone(), self.exec.values.clone());
@@ -32,7 +32,7 @@ impl Session {
             let TableName { database, table: name } = &fetch.table;
             let rows = match self.estimate(fetch).await? {
                 Some(rows) => format!("up to about {rows:.0} rows"),
-                None => "a shard does not say".into(),
+                None => "not available from a shard".into(),
             };
             table.push([Some(format!("estimate for {database}.{name}: {rows}"))]);
         }

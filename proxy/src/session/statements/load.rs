@@ -1,6 +1,6 @@
-//! LOAD DATA LOCAL INFILE. The client sends its file. Some megabytes of it at a time are a statement: planned on
-//! the catalog of that moment, so that nothing else waits for the client, and run on every shard that has lines of it.
-//! All of them are one transaction: the client's, or one of their own.
+//! LOAD DATA LOCAL INFILE. The file is loaded in chunks of a few megabytes. Each chunk is planned
+//! on the current catalog, so a slow client blocks nothing else, and runs on every shard that owns
+//! some of its lines. All chunks form one transaction: the client's, or an implicit one.
 
 mod owners;
 
@@ -31,34 +31,34 @@ use shardline_router::{
 use shardline_wire::{OkPacket, capability::Capabilities, response::LOCAL_INFILE};
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-/// Bytes of the file that are loaded at a time.
+/// Size of one chunk of the file, in bytes.
 const PORTION_BYTES: usize = 4 << 20;
-/// Numbers that are taken from the table's sequence at a time; what is left at the end is not used.
+/// AUTO_INCREMENT values reserved at a time. Those left at the end are discarded.
 const IDS_AT_ONCE: u64 = 1_000;
-/// A client that sends nothing of its file for so long is given up.
+/// A client that sends no file data for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// What a server says of no line.
+/// A server's info string for an empty file.
 const NO_LINES: &[u8] = b"Records: 0  Deleted: 0  Skipped: 0  Warnings: 0";
 
-/// A file on its way to the shards.
+/// The state of a LOAD DATA in progress.
 pub(crate) struct Loading<'a> {
     statement: Statement<'a>,
-    /// How its lines become rows, where the shards cannot take them as they are.
+    /// How to turn lines into INSERT rows; `None` if the shards can load them directly.
     rows: Option<&'a LoadRows>,
     lines: Lines,
-    /// The client has sent all of it.
+    /// Whether the client has sent the whole file.
     ended: bool,
-    /// Numbers of the table's sequence that are not used yet.
+    /// Reserved AUTO_INCREMENT values that are still unused.
     ids: Range<u64>,
     first_id: Option<u64>,
-    /// The database's character set, once it was needed.
+    /// The database's character set, fetched on first use.
     charset: Option<String>,
     steps: Steps,
     affected: u64,
     info: Bytes,
 }
 
-/// Lines of one shard while they are gathered.
+/// The lines collected for one shard.
 #[derive(Default)]
 struct Gathered {
     text: Vec<u8>,
@@ -72,7 +72,7 @@ impl From<Gathered> for Portion {
 }
 
 impl Session {
-    /// Asks the client for its file and loads it.
+    /// Requests the file from the client and loads it.
     pub(crate) async fn load(
         &mut self,
         load: &Load,
@@ -116,13 +116,13 @@ impl Session {
             return Err(lost.into());
         }
         if rows.is_some() {
-            // It has ended what it began.
+            // `load_as_rows` has ended its own transaction or savepoint.
         } else if own {
             loaded = self.exec.end_statement(loaded).await;
         } else if loaded.is_err() {
             self.exec.undo_steps(&loading.steps).await;
         }
-        // It goes on to the end of its file, whatever has become of the statement.
+        // The client sends the whole file even if the statement failed, so drain it.
         while !loading.ended {
             loading.ended = self.file_packet(false).await?.is_empty();
         }
@@ -151,7 +151,7 @@ impl Session {
             if loading.ended {
                 return Ok(());
             }
-            // The line at the end has not come whole.
+            // The last line is incomplete.
             let left = loading.lines.waiting();
             if left > line_max {
                 return Err(SqlError::line_too_long(line_max).into());
@@ -160,7 +160,7 @@ impl Session {
         }
     }
 
-    /// The client's next packet; an empty one ends the file.
+    /// Reads the client's next packet. An empty one ends the file.
     async fn file_packet(&mut self, stops: bool) -> Result<Bytes, Failure> {
         let connection = &mut self.exec.client.connection;
         if let Some(packet) = connection.try_read_packet().map_err(ClientLost::from)? {
@@ -189,9 +189,9 @@ impl Session {
         }
     }
 
-    /// Loads the lines that have come whole.
+    /// Loads the complete lines received so far.
     async fn load_portion(&mut self, loading: &mut Loading<'_>) -> Result<(), Failure> {
-        // Warnings of the lines before are kept.
+        // Keep the warnings of earlier lines.
         let told = std::mem::take(&mut self.exec.diagnostics);
         let planned = self.planned(&loading.statement, None);
         let planned = self.planned_anew(planned, &loading.statement).await;
@@ -204,10 +204,10 @@ impl Session {
             }
             Err(Unplanned::SnapshotTooOld) => return Err(self.snapshot_too_old().await),
             Err(Unplanned::NeedsIds { .. } | Unplanned::Held(_) | Unplanned::Locked(_)) => {
-                return Err(SqlError::internal("lines of a file were not planned").into());
+                return Err(SqlError::internal("a LOAD DATA chunk could not be planned").into());
             }
         };
-        let other = || SqlError::internal("a file became another statement");
+        let other = || SqlError::internal("a LOAD DATA chunk has the wrong kind of plan");
         let Plan::Write(mut write) = plan else { return Err(other().into()) };
         let load = write.load.clone().ok_or_else(other)?;
         let portions = self.divide(loading, &load, &write, &catalog).await?;
@@ -231,7 +231,7 @@ impl Session {
         Ok(())
     }
 
-    /// The lines of each shard.
+    /// Splits the buffered lines by shard.
     async fn divide(
         &mut self,
         loading: &mut Loading<'_>,
@@ -243,7 +243,7 @@ impl Session {
             loading.charset = Some(self.file_charset().await?);
         }
         let charset = loading.charset.clone().unwrap_or_default();
-        // From the first line that a server must place, lines wait here to keep their order.
+        // Once a line needs a server to find its shard, later lines queue here to stay in order.
         let mut waiting: Vec<(LineOwner, u64, Vec<u8>)> = Vec::new();
         let mut apart: BTreeMap<Option<ShardId>, Gathered> = BTreeMap::new();
         let mut high = None;
@@ -318,7 +318,7 @@ impl Session {
         self.exec.client.queue_ok(&ok);
     }
 
-    /// Loads all lines, in the client's transaction or in one of their own.
+    /// Loads all lines, in the client's transaction or, if `own`, in a new one.
     pub(super) async fn load_as_rows(
         &mut self,
         loading: &mut Loading<'_>,
@@ -337,7 +337,7 @@ impl Session {
         let told = self.exec.diagnostics.clone();
         let ended = match &loaded {
             Ok(()) => self.unseen(done).await,
-            // What is over with the failure is no longer there to be undone.
+            // Nothing to undo if the failure already ended the transaction.
             Err(Failure::Sql(_)) if self.exec.transaction.is_open() => self.unseen(undo).await,
             Err(_) => Ok(None),
         };
@@ -345,7 +345,7 @@ impl Session {
         loaded.and(ended.map(drop))
     }
 
-    /// Loads the lines that have come whole.
+    /// Loads the complete lines received so far.
     pub(super) async fn load_rows(
         &mut self,
         loading: &mut Loading<'_>,
@@ -397,7 +397,7 @@ impl Session {
         }
     }
 
-    /// The character set that servers take files to be in when nobody says it.
+    /// Returns the character set that servers assume for a file by default.
     pub(super) async fn file_charset(&mut self) -> Result<String, Failure> {
         let rows = self.ask_any(b"SELECT @@character_set_database").await?.rows;
         let name = rows.into_iter().next().and_then(|row| row.into_iter().next().flatten());
@@ -406,7 +406,7 @@ impl Session {
     }
 }
 
-/// Rows of one statement at most, and its bytes, about.
+/// Maximum rows, and approximate maximum bytes, per statement.
 const ROWS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// ER_WARN_TOO_FEW_RECORDS.

@@ -1,6 +1,6 @@
-//! LOCK TABLES, FLUSH TABLES WITH READ LOCK and UNLOCK TABLES, and the statements of others that wait for
-//! them. The locks are in the catalog: every proxy plans by them, and a lock is there when all have acknowledged
-//! it, as with holds. Other than on a server, the holder may use tables that it has not locked.
+//! LOCK TABLES, FLUSH TABLES WITH READ LOCK and UNLOCK TABLES, and waiting for such locks. Locks
+//! are stored in the catalog and, like holds, take effect once every proxy acknowledges them.
+//! Unlike on a server, the holder may use tables that it has not locked.
 
 use crate::{
     cluster::table_locks::{self, SeenLock},
@@ -24,23 +24,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What the process list says of a statement that waits.
+/// The process list state of a waiting statement.
 const STATE: &str = "Waiting for table metadata lock";
-/// `lock_wait_timeout` of a session that has not set it.
+/// Default `lock_wait_timeout`, in seconds.
 const WAIT_S: u64 = 86_400;
-/// Between two attempts to get a lock.
+/// Interval between attempts to acquire a lock.
 const AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// What a session has locked.
+/// The table lock that a session holds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeldLock {
     seen: SeenLock,
-    /// By FLUSH TABLES WITH READ LOCK.
+    /// Whether it is the global lock of FLUSH TABLES WITH READ LOCK.
     everything: bool,
 }
 
 impl Session {
-    /// Locks these tables, or writes to anything, after giving up what is locked.
+    /// Releases the current lock, then locks `tables`, or all writes if `everything` is set.
     pub(super) async fn lock_tables(
         &mut self,
         tables: &[LockedTable],
@@ -54,7 +54,7 @@ impl Session {
         let tables = self.tables_to_lock(tables)?;
         let locked = self.lock_until(tables, everything, deadline).await;
         if locked.is_err() {
-            // What was asked for must not stay.
+            // Withdraw the pending lock request.
             self.unlock_tables().await?;
         }
         locked
@@ -99,14 +99,14 @@ impl Session {
         }
     }
 
-    /// Gives up what is locked, if anything is.
+    /// Releases the session's table lock, if any.
     pub(crate) async fn unlock_tables(&mut self) -> Result<(), Failure> {
         let Some(HeldLock { seen: (holder, since), .. }) = self.table_lock.take() else {
             return Ok(());
         };
         match self.exec.shared.meta.propose(Change::UnlockTables { holder, since }).await {
             Ok(_) => Ok(()),
-            // Somebody has given it up for us.
+            // The lock was already released on this session's behalf.
             Err(ProposeError::Rejected(_)) => Ok(()),
             Err(error) => {
                 self.table_lock = Some(HeldLock { seen: (holder, since), everything: false });
@@ -123,7 +123,7 @@ impl Session {
         self.unlock_tables().await
     }
 
-    /// A transaction that begins gives up what LOCK TABLES has locked.
+    /// Releases the locks of LOCK TABLES, as starting a transaction does.
     pub(super) async fn unlock_for_transaction(&mut self) -> Result<(), Failure> {
         match self.table_lock {
             Some(lock) if !lock.everything => self.unlock_tables().await,
@@ -167,7 +167,7 @@ impl Session {
         Ok(found)
     }
 
-    /// Whether a statement may run now, as far as locked tables are concerned.
+    /// Checks whether table locks prevent the statement from running now.
     pub(crate) fn check_table_locks(
         &self,
         template: &Template,
@@ -183,7 +183,7 @@ impl Session {
         if waits.is_empty() { Ok(()) } else { Err(Unplanned::Locked(waits)) }
     }
 
-    /// `written` is None for a plain read.
+    /// Returns other sessions' conflicting locks. `written` is `None` for a plain read.
     fn locks_in_the_way(
         &self,
         tables: &[TableId],
@@ -202,14 +202,14 @@ impl Session {
         Ok(waits)
     }
 
-    /// Whether the lock waits for this session's transaction, which therefore goes on.
+    /// Whether the lock is waiting for this session's transaction, which may therefore continue.
     fn was_before(&self, lock: &TableLock) -> bool {
         let older = |since: Epoch| self.entered.iter().any(|(_, epoch)| *epoch < since);
         let excludes_readers = lock.tables.values().any(|mode| *mode == LockMode::Write);
         older(lock.since) && (excludes_readers || self.exec.registration.is_writing())
     }
 
-    /// Waits until none of these locks stands any more. The caller holds no catalog.
+    /// Waits until all of these locks are released. The caller must hold no catalog snapshot.
     pub(crate) async fn wait_for_unlock(&mut self, locks: &[SeenLock]) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
         let _place = shared.holds.wait(shared.config.limits.held_statements_max)?;
@@ -224,7 +224,7 @@ impl Session {
         }
     }
 
-    /// A schema change waits for the locks of others on its tables.
+    /// Waits for other sessions' locks on the tables of a schema change.
     pub(super) async fn admit_schema_change(&mut self, kind: &DdlKind) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
@@ -242,7 +242,7 @@ impl Session {
     }
 }
 
-/// The holder of a READ lock writes nothing there.
+/// Rejects a write to a table on which the session itself holds a READ lock.
 fn check_own(
     written: Option<&[TableId]>,
     lock: &TableLock,
@@ -258,7 +258,7 @@ fn check_own(
     Err(SqlError::table_locked_for_read(name.unwrap_or_default()))
 }
 
-/// The tables that a schema change concerns.
+/// Returns the tables that a schema change affects.
 fn tables_of(kind: &DdlKind, catalog: &Catalog) -> Vec<TableId> {
     let named = |names: &[&TableName]| {
         let known = names.iter().filter_map(|name| catalog.table(&name.database, &name.table));

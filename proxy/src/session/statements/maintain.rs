@@ -1,5 +1,4 @@
-//! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: each shard does it with the client's own text, and the answers
-//! become one.
+//! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: run on every shard, with merged results.
 
 use super::{ddl::repair, table_status::counts};
 use crate::{
@@ -14,14 +13,14 @@ use shardline_model::id::ShardId;
 use shardline_router::{lexer::Lexer, plan::TableName};
 use shardline_wire::column::ColumnDefinition;
 
-/// The columns of an answer, but for CHECKSUM.
+/// The result columns of all statements except CHECKSUM TABLE.
 pub(super) const COLUMNS: [&str; 4] = ["Table", "Op", "Msg_type", "Msg_text"];
-/// Those of CHECKSUM.
+/// The result columns of CHECKSUM TABLE.
 pub(super) const CHECKSUM_COLUMNS: [&str; 2] = ["Table", "Checksum"];
 
 type Row = Vec<Option<Vec<u8>>>;
 
-/// Every shard does it. What a shard says that the first one did not is shown with its name.
+/// Runs the statement on all shards. Rows that the first did not return get the shard's name.
 pub(super) async fn maintain_tables(
     exec: &mut Executor,
     tables: &[TableName],
@@ -36,7 +35,7 @@ pub(super) async fn maintain_tables(
             if !exec.temporary.has(name) && Box::pin(repair::repair_collations(exec, name)).await? {
                 let table = format!("{}.{}", name.database, name.table);
                 let row =
-                    [&table, "repair", "status", "OK: the catalog has the table's collations"];
+                    [&table, "repair", "status", "OK: corrected the collations in the catalog"];
                 repaired.rows.push(row.map(|text| Some(text.as_bytes().to_vec())).into());
             }
         }
@@ -52,7 +51,7 @@ pub(super) async fn maintain_tables(
     exec.answer_table(&table, protocol, position)
 }
 
-/// A table's checksum is the sum of those of its rows, wherever they are.
+/// Runs CHECKSUM TABLE. A table's checksum is the sum of its row checksums on all shards.
 pub(super) async fn checksum_tables(
     exec: &mut Executor,
     tables: &[TableName],
@@ -81,7 +80,7 @@ pub(super) async fn checksum_tables(
             match sums.get_mut(place) {
                 None => sums.push((row, sum)),
                 Some((_, before)) => {
-                    // Servers count in 32 bits.
+                    // Servers sum modulo 2^32.
                     let both = before.zip(sum).map(|(one, other)| (one + other) & 0xffff_ffff);
                     *before = both.or(*before).or(sum);
                 }
@@ -98,7 +97,7 @@ pub(super) async fn checksum_tables(
     exec.answer_table(&table, protocol, position)
 }
 
-/// The shards that are asked anything, with their names.
+/// Returns the ids and names of all shards that are not joining.
 pub(super) fn asked_shards(exec: &Executor) -> Vec<(ShardId, String)> {
     let catalog = exec.catalog();
     let asked = catalog.shards.values().filter(|shard| !catalog.is_joining(shard.id));

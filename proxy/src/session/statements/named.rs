@@ -1,5 +1,4 @@
-//! PREPARE and EXECUTE in SQL text: an execution is the statement's text with its
-//! parameters replaced by the values of user variables.
+//! SQL-level PREPARE and EXECUTE. EXECUTE substitutes its arguments into the statement's text.
 
 use super::procedure::convert::{Cell, as_query};
 use crate::{
@@ -15,8 +14,8 @@ use shardline_router::{
 };
 
 impl Session {
-    /// `PREPARE name FROM text`. As on the servers, a statement of that name is gone even
-    /// when the new text cannot be prepared.
+    /// `PREPARE name FROM text`. As on a server, an existing statement of that name is deallocated
+    /// even if the new text fails to prepare.
     pub(super) async fn prepare_text(
         &mut self,
         name: String,
@@ -130,22 +129,21 @@ impl Session {
         });
         let text = text.ok_or_else(|| {
             SqlError::refused(&Refusal::syntax(
-                format!("the user variable '@{name}' holds no text to prepare"),
-                "SET it to the text of a statement",
+                format!("user variable '@{name}' does not contain a string to prepare"),
+                "SET it to the text of an SQL statement",
             ))
         })?;
         self.in_client_characters(text, &format!("@{name}"))
     }
 
-    /// A value is in UTF-8, and the servers would read it in the client's character set.
+    /// Rejects non-ASCII `text`, which is UTF-8, if servers would read it in another charset.
     fn in_client_characters(&self, text: Vec<u8>, from: &str) -> Result<Vec<u8>, SqlError> {
         if text.is_ascii() || self.exec.state.names().client().starts_with("utf8") {
             return Ok(text);
         }
         Err(SqlError::refused(&Refusal::not_supported(
             format!(
-                "{from} is a text with other characters than ASCII, and the client's character \
-                 set is {}",
+                "{from} contains non-ASCII characters, but the client character set is {}",
                 self.exec.state.names().client()
             ),
             "SET NAMES utf8mb4, or write the text into PREPARE itself",
@@ -153,7 +151,7 @@ impl Session {
     }
 }
 
-/// A parameter takes the collation of what it is compared with, as a bare literal does, which can be routed by too.
+/// Reduces a value to a bare literal, which is coercible like a parameter and usable for routing.
 fn as_parameter(literal: &str) -> &str {
     let text = literal.strip_prefix("CONVERT(").unwrap_or(literal);
     let end = text.find(" USING ").or_else(|| text.find(" COLLATE "));
@@ -171,7 +169,7 @@ fn starts_with_prepared_verb(sql: &[u8], mode: SqlMode) -> bool {
     })
 }
 
-/// The text with its parameters replaced, in order.
+/// Replaces the parameter markers with `values`, in order.
 pub(crate) fn with_values(
     sql: &[u8],
     mode: SqlMode,
@@ -195,7 +193,7 @@ pub(crate) fn with_values(
     Ok(naming::replaced(sql, mode, edits))
 }
 
-/// The row count that a value, written as SQL, stands for.
+/// Converts an SQL literal to a row count.
 fn count_of(value: &[u8]) -> Option<i128> {
     let value = std::str::from_utf8(value).ok()?;
     if let Some(number) = value.strip_prefix("CAST(") {

@@ -1,5 +1,5 @@
-//! What operators ask in SQL: jobs, moves, shards, and the procedures that steer them. The rows are put
-//! into the client's query as a table of literals, and any one shard answers the rest of it.
+//! The SQL interface for operators: jobs, moves, shards and the procedures that control them. Rows
+//! are inlined into the client's query as a derived table of literals, and any shard evaluates it.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -15,15 +15,15 @@ use shardline_router::plan::{OperationRole, OperationTable as Place};
 use shardline_wire::column::ColumnDefinition;
 use std::{sync::Arc, time::Instant};
 
-/// The longest query that rows are put into, in bytes.
+/// Maximum size of a query with its rows inlined, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
 impl Session {
     fn operations(&self) -> Result<Arc<dyn Operations>, Failure> {
         let operations = self.exec.shared.config.operations.clone();
         let refuse = || {
-            let reason = "this proxy was built without operations on the cluster";
-            SqlError::operation(reason, Some("ask a proxy that `shardline` runs")).into()
+            let reason = "this proxy was built without cluster operations";
+            SqlError::operation(reason, Some("connect to a proxy started by `shardline`")).into()
         };
         operations.ok_or_else(refuse)
     }
@@ -51,7 +51,7 @@ impl Session {
         Ok(shown(done.map_err(refused)?))
     }
 
-    /// A query on tables of the database `shardline`.
+    /// Runs a query on the virtual tables of the `shardline` database.
     pub(super) async fn read_operations(
         &mut self,
         sql: &[u8],
@@ -80,8 +80,10 @@ impl Session {
                 }
             }
             if text.len() > TEXT_BYTES_MAX {
-                let reason =
-                    format!("the query with its rows has more than {TEXT_BYTES_MAX} bytes");
+                let reason = format!(
+                    "the query exceeds {TEXT_BYTES_MAX} bytes once the `shardline` tables \
+                         are inlined"
+                );
                 return Err(SqlError::operation(&reason, None).into());
             }
         }
@@ -102,7 +104,7 @@ fn shown(answer: OperationTable) -> Table {
     table
 }
 
-/// The rows as a derived table.
+/// Renders the rows as a derived table.
 fn derived(answer: OperationTable) -> Vec<u8> {
     let numbers: Vec<bool> = answer.columns.iter().map(|column| column.is_number).collect();
     let numbers = (0..numbers.len()).filter(|place| numbers[*place]);

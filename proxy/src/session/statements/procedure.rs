@@ -1,5 +1,5 @@
-//! CALL: a procedure's statements run as the client's own, so that they reach the whole cluster and are part of its
-//! transaction. The shards keep the definitions.
+//! CALL. The proxy interprets the procedure and runs its statements like the client's own, so they
+//! see the whole cluster and join the client's transaction. The shards store the definitions.
 
 pub(crate) mod context;
 pub(crate) mod convert;
@@ -20,12 +20,12 @@ use shardline_router::{
 use shardline_wire::column::ColumnDefinition;
 use std::sync::Arc;
 
-/// Steps between two looks at the client and its KILL.
+/// Instructions between checks for KILL and client disconnect.
 const STEPS: u32 = 512;
 
-/// Why a step was not done.
+/// Why an instruction did not complete.
 pub(crate) enum Stopped {
-    /// A handler may take it.
+    /// It raised a condition, which a handler may catch.
     Raised(Condition),
     /// The whole CALL ends.
     Ended(Failure),
@@ -47,11 +47,13 @@ impl From<Stopped> for Failure {
 }
 
 impl Session {
-    /// Runs a CALL and answers.
+    /// Runs a CALL and responds to the client.
     pub(crate) async fn call(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
         if !self.called.is_empty() {
-            let what = "a procedure EXECUTEs a prepared CALL";
-            return Err(SqlError::not_supported(what, "write the CALL into the procedure").into());
+            let what = "a procedure cannot EXECUTE a prepared CALL";
+            return Err(
+                SqlError::not_supported(what, "write the CALL directly in the procedure").into()
+            );
         }
         let sql = self.with_literals(statement)?;
         let program = procedure::read_call(&sql, self.exec.mode);
@@ -93,7 +95,7 @@ impl Session {
         Ok(())
     }
 
-    /// A loop without a statement ends with its client too.
+    /// Yields and checks for KILL and disconnect, so that a loop without SQL statements can end.
     async fn look_up(&mut self) -> Result<(), Failure> {
         tokio::task::yield_now().await;
         let gone =
@@ -191,7 +193,7 @@ impl Session {
         Ok(())
     }
 
-    /// The warnings of the last statement as a condition.
+    /// Raises the last statement's last warning, if any, as a condition.
     fn warned(&self) -> Result<(), Stopped> {
         let Some((number, message)) = self.exec.diagnostics.last_warning() else { return Ok(()) };
         let state = if number == NO_DATA { b"02000" } else { b"01000" };
@@ -252,7 +254,7 @@ impl Session {
         self.put(frame, fetched).await
     }
 
-    /// Whether a condition is true; NULL is not.
+    /// Evaluates a condition. NULL counts as false.
     async fn is_true(&mut self, frame: &Frame, condition: &Text) -> Result<bool, Stopped> {
         if let Some(value) = frame.computed(condition) {
             return Ok(value.is_some_and(|value| value != 0));
@@ -349,7 +351,7 @@ impl Session {
         }
     }
 
-    /// Runs a procedure for another one, or for the client.
+    /// Runs a procedure called by the client or by another procedure.
     async fn enter_procedure(
         &mut self,
         caller: &mut Frame,
@@ -409,7 +411,7 @@ impl Session {
         self.called.pop();
         self.leave_context(before);
         match run {
-            // A handler of the caller may take it.
+            // A handler in the caller may catch it.
             Err(Stopped::Ended(Failure::Sql(error))) if !self.is_interrupted(&error) => {
                 return Err(error.into());
             }
@@ -451,12 +453,12 @@ impl Session {
         Err(SqlError::of_program(1456, b"HY000", &text).into())
     }
 
-    /// Whether an error ends all that runs, whoever would handle it.
+    /// Whether the error comes from KILL, which no handler may catch.
     fn is_interrupted(&self, error: &SqlError) -> bool {
         error.number == number::QUERY_INTERRUPTED && self.exec.registration.kill.state().is_some()
     }
 }
 
-/// The number of "no data", and its text.
+/// ER_SP_FETCH_NO_DATA and its message.
 const NO_DATA: u16 = 1329;
 const NO_DATA_TEXT: &str = "No data - zero rows fetched, selected, or processed";

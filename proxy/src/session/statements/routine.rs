@@ -1,4 +1,4 @@
-//! CREATE and DROP of functions and procedures: every shard has the cluster's.
+//! CREATE and DROP of stored functions and procedures, applied on every shard.
 
 use super::trigger;
 use crate::{
@@ -20,9 +20,9 @@ use shardline_router::{
 };
 use std::time::{Duration, Instant};
 
-/// How long proxies may take to know of a function.
+/// How long to wait for all proxies to learn of a function.
 const FOLLOW_MAX: Duration = Duration::from_secs(30);
-/// A server's note that it has no account of the definer's name.
+/// ER_NO_SUCH_USER: the server has no account with the definer's name.
 const NO_SUCH_DEFINER: u16 = 1449;
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -31,7 +31,7 @@ fn full(name: &TableName) -> String {
 }
 
 impl Session {
-    /// Makes or drops one on all shards, or on none.
+    /// Creates or drops a routine on all shards, or on none.
     pub(super) async fn routine_statement(
         &mut self,
         statement: &RoutineStatement,
@@ -40,10 +40,13 @@ impl Session {
         self.exec.commit_implicitly().await?;
         let catalog = self.exec.catalog();
         if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
-            let what = format!("shard '{}' is getting the cluster's definitions", joining.name);
-            return Err(SqlError::not_supported(what, "send it again when it is there").into());
+            let what = format!(
+                "shard '{}' is joining the cluster and still receiving the schema",
+                joining.name
+            );
+            return Err(SqlError::not_supported(what, "retry after the shard has joined").into());
         }
-        // All do it in one order, so that of two with one name the second fails at the first shard.
+        // A fixed order makes the loser of a race for one name fail on the first shard.
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
         drop(catalog);
         match statement {
@@ -61,7 +64,7 @@ impl Session {
                     return Ok(());
                 };
                 let create = [verb.as_bytes(), text].concat();
-                // One of that name may be there, and stay.
+                // A function with this name may already exist, and may remain.
                 let before = self.exec.catalog().function(&name.database, &name.table);
                 // Until the new body is on every shard, the invoker's privileges apply.
                 let stays = before.as_ref().filter(|_| !or_replace);
@@ -82,7 +85,7 @@ impl Session {
                 let forgotten =
                     self.exec.catalog().with_function(&name.database, &name.table, None);
                 for (number, shard) in shards.into_iter().enumerate() {
-                    // Where it was begun it is ended.
+                    // Once the first shard has dropped it, finish on all the others.
                     let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
                     let drop = format!("DROP {} {condition}{}", routine.word(), full(name));
                     self.exec.on_shard(shard, drop.as_bytes()).await?;
@@ -90,15 +93,15 @@ impl Session {
                 if let Some(change) = forgotten.filter(|_| *routine == Routine::Function)
                     && let Err(error) = self.exec.shared.meta.propose(change).await
                 {
-                    // Somebody may be making it again. A record too many changes no answer.
-                    tracing::info!(%error, "the catalog keeps what a dropped function has used");
+                    // It may be being recreated concurrently. A stale record affects no result.
+                    tracing::info!(%error, "cannot remove the catalog record of a dropped function");
                 }
             }
         }
         Ok(())
     }
 
-    /// Has the catalog say what a function uses; from which epoch on.
+    /// Records in the catalog what a function uses. Returns the epoch from which that applies.
     async fn note_function(
         &self,
         name: &TableName,
@@ -126,7 +129,7 @@ impl Session {
         }
     }
 
-    /// One that reads tables is made when all proxies plan by that, and no trigger would call it without a plan.
+    /// If the function reads tables, waits for all proxies and checks that no trigger calls it.
     async fn admit_function(
         &self,
         name: &TableName,
@@ -144,8 +147,8 @@ impl Session {
         let deadline = Instant::now() + FOLLOW_MAX;
         while !has_followed(&self.exec.shared, since).await {
             if Instant::now() >= deadline {
-                let what = "a statement that began before the function was declared is not over";
-                return Err(SqlError::not_supported(what, "send it again later"));
+                let what = "a statement that started before this CREATE FUNCTION is still running";
+                return Err(SqlError::not_supported(what, "retry later"));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -164,10 +167,10 @@ impl Session {
             let Err(failure) = self.make_routine(*shard, routine, name, create).await else {
                 continue;
             };
-            // One that was there before must stay.
+            // Do not drop a routine that may have existed before.
             for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
                 let drop = format!("DROP {} IF EXISTS {}", routine.word(), full(name));
-                // What failed first is what the client is told.
+                // Report the first error.
                 let _ = self.exec.on_shard(*shard, drop.as_bytes()).await;
             }
             return Err(failure);
@@ -186,7 +189,7 @@ impl Session {
         if routine == Routine::Procedure {
             return Ok(());
         }
-        // The account that made it is this proxy's, and goes with it.
+        // The definer is this proxy's backend account, which is dropped with the proxy.
         let invoker = format!("ALTER {} {} SQL SECURITY INVOKER", routine.word(), full(name));
         self.exec.on_shard(shard, invoker.as_bytes()).await.map(|_| ())
     }

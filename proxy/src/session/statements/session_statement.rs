@@ -1,4 +1,4 @@
-//! Statements that the session does itself: transactions, USE, KILL and SHOW.
+//! Statements that the proxy implements itself, such as transaction control, USE, KILL and SHOW.
 
 use super::{
     audited::Concern,
@@ -23,7 +23,7 @@ use shardline_router::plan::{AccountStatement, SessionStatement};
 use shardline_wire::column::ColumnDefinition;
 
 impl Session {
-    /// Runs one, and answers.
+    /// Runs a session statement and responds to the client.
     pub(crate) async fn session_statement(
         &mut self,
         statement: SessionStatement,
@@ -171,7 +171,7 @@ impl Session {
                 return Box::pin(self.temporary_table(&statement, sql, position)).await;
             }
             SessionStatement::Call { .. } | SessionStatement::Program => {
-                return Err(SqlError::internal("a CALL came without its values").into());
+                return Err(SqlError::internal("CALL was dispatched without its arguments").into());
             }
             SessionStatement::Routine(statement) => {
                 let change = async |own: &mut Self| own.routine_statement(&statement, sql).await;
@@ -232,7 +232,7 @@ impl Session {
         self.answer_ok_at(position)
     }
 
-    /// `max_error_count`.
+    /// Returns `max_error_count`, or the server's default for it.
     fn conditions_shown(&self) -> usize {
         let set =
             self.exec.state.variable("max_error_count").and_then(|one| one.as_str().parse().ok());
@@ -257,7 +257,7 @@ impl Session {
         Ok(())
     }
 
-    /// The columns of a session statement's result, for its preparation.
+    /// Returns the result columns of a session statement, for COM_STMT_PREPARE.
     pub(crate) fn columns_of(&self, statement: &SessionStatement) -> Vec<ColumnDefinition> {
         match statement {
             SessionStatement::ShowDatabases { like } => {
@@ -326,7 +326,7 @@ impl Session {
     }
 }
 
-/// The columns of SHOW TABLE STATUS, for its preparation.
+/// The columns of SHOW TABLE STATUS, for COM_STMT_PREPARE.
 const TABLE_STATUS: [&str; 20] = [
     "Name",
     "Engine",

@@ -1,5 +1,5 @@
-//! SET: what the proxy keeps itself is set here; everything else is set on a real server
-//! that has the session's state, and read back, so that it can be put on any connection.
+//! SET. Variables that the proxy owns are set here. All others are set on a server that has the
+//! session's state, then read back, so that they can be restored on any connection.
 
 use crate::{
     cluster::self_checks::Share,
@@ -20,7 +20,7 @@ use shardline_router::{lexer::SqlMode, plan::Assignment};
 use std::time::Duration;
 
 impl Session {
-    /// Makes the assignments of a SET whose values any server can tell.
+    /// Runs a SET whose values any server can evaluate.
     pub(super) async fn set_plain(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
         let mut server = ServerPart::default();
         let mut own = Vec::new();
@@ -77,13 +77,14 @@ impl Session {
             }
             Assignment::Session { name, value } if name == "sql_log_bin" => {
                 if boolean(value) == Some(false) {
-                    let text = "sql_log_bin stays ON: transactions and replicas need whole binlogs";
+                    let text = "sql_log_bin stays ON: distributed transactions and replicas need \
+                         complete binlogs";
                     self.exec.diagnostics.push(Level::Note, NOT_SUPPORTED, text);
                 }
                 Ok(())
             }
             Assignment::Session { name, value } => {
-                // A transaction has one level from its begin to its end.
+                // The level cannot change during a transaction.
                 if name == "shardline_read_consistency" && self.exec.transaction.is_open() {
                     return Err(SqlError::transaction_in_progress().into());
                 }
@@ -101,11 +102,11 @@ impl Session {
         }
     }
 
-    /// Goes on with other settings.
+    /// Replaces the session's `shardline_*` settings.
     pub(super) fn keep_settings(&mut self, settings: Settings) {
         self.exec.settings = settings;
         if self.exec.settings.read_from != ReadFrom::Primary {
-            // What it has written before was not noted.
+            // Earlier writes were not tracked, so assume that there were some.
             self.exec.seen.ask_primary();
             self.exec.shared.pools.want_readers(&self.exec.shared.meta.catalog());
         }
@@ -126,7 +127,7 @@ impl Session {
         }
     }
 
-    /// A value that only a server can tell, such as `@old`.
+    /// Evaluates a boolean expression, such as `@old`, on a server.
     async fn evaluate_boolean(&mut self, name: &str, value: &str) -> Result<bool, Failure> {
         let result = self.ask_any(format!("SELECT {value}{ONE}").as_bytes()).await?;
         let text = first_value(&result).unwrap_or_default();
@@ -177,7 +178,7 @@ impl Session {
         last
     }
 
-    /// Variables that were set on a server, and are about what the session does itself.
+    /// Handles variables that were set on a server but affect behavior that the proxy implements.
     fn take_over(&mut self, names: &[String]) {
         for name in names {
             let value =

@@ -1,5 +1,5 @@
-//! Values of SET that not any server can tell: of tables, of the session, of sequences and locks. They are planned as the
-//! query that they are.
+//! SET with values that depend on tables, session state, sequences or locks. An arbitrary server
+//! cannot evaluate them, so they are planned as a query.
 
 use crate::{
     error::{SqlError, failure::Failure},
@@ -12,11 +12,11 @@ use shardline_router::{called::is_plain_value, plan::Assignment};
 use shardline_wire::connection::Overflow;
 use std::time::Instant;
 
-/// An OK packet or an error is no longer.
+/// Upper bound on the size of an OK or ERR packet.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
 impl Session {
-    /// Makes the assignments of a SET. As on a server, all values are there before anything is set.
+    /// Runs a SET. As on a server, all values are evaluated before any is assigned.
     pub(crate) async fn set(&mut self, assignments: &[Assignment]) -> Result<(), Failure> {
         let (mut plain, mut values, mut names) = (assignments.to_vec(), Vec::new(), Vec::new());
         for assignment in &mut plain {
@@ -43,7 +43,7 @@ impl Session {
                 self.assign_by_query(&values, &names).await?;
                 let set = self.set_plain(&plain).await;
                 for name in &names {
-                    // No limit is in the way of a NULL.
+                    // A NULL cannot exceed any limit.
                     let _ = self.exec.state.set_user_variable(name, SqlLiteral::null());
                 }
                 set
@@ -68,7 +68,7 @@ impl Session {
         held.map(drop).map_err(Failure::from)
     }
 
-    /// Runs a statement under other values, which are put back however it ends.
+    /// Runs a statement with temporary variable values, which are restored even on failure.
     pub(super) async fn set_for(
         &mut self,
         assignments: &[Assignment],
@@ -77,7 +77,7 @@ impl Session {
         let (before, mode, settings) =
             (self.exec.state.clone(), self.exec.mode, self.exec.settings.clone());
         let done = match self.set(assignments).await {
-            // A server has read the whole text by then.
+            // A server parses the whole text before it applies the new sql_mode.
             Ok(()) if self.exec.mode != mode => Err(SqlError::not_supported(
                 "SET STATEMENT sets an sql_mode by which the statement behind it is read in another way",
                 "SET SESSION sql_mode before the statement and put it back after it",
@@ -93,7 +93,7 @@ impl Session {
             let Assignment::Session { name, .. } = assignment else { continue };
             match before.variable(name) {
                 Some(value) => {
-                    // It was there before, so there is room for it.
+                    // The value was stored before, so it fits.
                     let _ = self.exec.state.set_variable(name, value.clone());
                 }
                 None => self.exec.state.set_variable_default(name),

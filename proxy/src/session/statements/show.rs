@@ -1,4 +1,4 @@
-//! SHOW statements about the cluster as one server, and EXPLAIN SHARDING.
+//! SHOW statements that present the cluster as one server, and EXPLAIN SHARDING.
 
 use super::ddl;
 use crate::{
@@ -34,14 +34,14 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-/// Status variables that are a place in one shard's binlog.
+/// Pattern of the status variables that hold a position in one shard's binlog.
 const ONE_SHARDS_PLACE: &str = "binlog\\_snapshot\\_%";
-/// ER_UNKNOWN_ERROR, for what has no number of its own.
+/// ER_UNKNOWN_ERROR, for warnings that have no error number of their own.
 const LEFT_OUT: u16 = 1105;
-/// Characters of a statement in SHOW PROCESSLIST without FULL.
+/// Maximum characters of a statement in SHOW PROCESSLIST without FULL.
 const INFO_CHARS_MAX: usize = 100;
 
-/// The answer to SHOW PROCESSLIST, and with one more column that to SHOW SESSIONS.
+/// Builds the result of SHOW PROCESSLIST, or of SHOW SESSIONS, which has one more column.
 pub(super) fn processlist_table(sessions: &[registry::SessionView], list: SessionList) -> Table {
     let names =
         ["Id", "User", "Host", "db", "Command", "Time", "State", "Info", "Progress", "Pinned_by"];
@@ -104,7 +104,7 @@ impl Session {
         table
     }
 
-    /// SHOW PROCESSLIST and SHOW SESSIONS: those of all proxies. Another proxy is told of those of this one.
+    /// SHOW PROCESSLIST and SHOW SESSIONS, for all proxies. A peer proxy gets only local sessions.
     pub(crate) async fn show_sessions(
         &mut self,
         list: SessionList,
@@ -115,7 +115,7 @@ impl Session {
         self.exec.answer_table(&processlist_table(&sessions, list), protocol, position)
     }
 
-    /// The sessions that this one may see.
+    /// Returns the sessions that this session's account may see.
     pub(super) async fn sessions_shown(&mut self) -> Result<Vec<registry::SessionView>, Failure> {
         let mut sessions = self.exec.shared.sessions_here();
         if self.user != PEER_USER {
@@ -157,7 +157,7 @@ impl Session {
         table
     }
 
-    /// Asks any shard that answers.
+    /// Runs a query on any reachable shard.
     pub(crate) async fn ask_any(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
         let catalog = self.exec.catalog();
         let mut last = Err(SqlError::no_shards().into());
@@ -180,7 +180,7 @@ impl Session {
         last
     }
 
-    /// SHOW STATUS of a shard, with what this proxy knows better.
+    /// SHOW STATUS: a shard's result, overridden by the proxy's own status variables.
     pub(super) async fn show_status(
         &mut self,
         pattern: Option<&str>,
@@ -214,7 +214,7 @@ impl Session {
         self.exec.answer_table(&table, protocol, position)
     }
 
-    /// Shardline's own variables; `global`: as new sessions begin with them.
+    /// Lists the `shardline_*` variables. `global` selects the defaults for new sessions.
     pub(super) fn variables_table(&self, global: bool, pattern: &str) -> Table {
         let mut table = Table::of_text(&["Variable_name", "Value"]);
         let usual = Settings::new(&self.exec.shared.config);
@@ -227,7 +227,7 @@ impl Session {
         table
     }
 
-    /// Status variables that this proxy knows better than any server.
+    /// Returns the status variables that the proxy reports in place of a server's.
     pub(super) fn own_status(&self) -> Vec<(&'static str, String)> {
         let registry = &self.exec.shared.registry;
         let running = registry.running();
@@ -256,7 +256,7 @@ impl Session {
         ]
     }
 
-    /// SHOW CREATE TABLE: a shard's answer with the sharding clause.
+    /// SHOW CREATE TABLE: a shard's result with the sharding clause added.
     pub(super) async fn show_create_table(
         &mut self,
         name: &TableName,
@@ -294,7 +294,7 @@ impl Session {
         self.exec.answer_table(&table, protocol, position)
     }
 
-    /// What the session says of how statements are read.
+    /// Returns the session settings that affect parsing and planning.
     pub(crate) fn view(&self) -> SessionView<'_> {
         SessionView {
             database: self.exec.state.database(),
@@ -304,7 +304,7 @@ impl Session {
     }
 }
 
-/// A statement's plan without running it: numbers of a sequence are made up.
+/// Plans a statement without running it. Sequence values are placeholders.
 pub(crate) fn plan_alone(
     template: &Template,
     sql: &[u8],
@@ -329,14 +329,14 @@ pub(crate) fn plan_alone(
     }
 }
 
-/// What would be done with a statement.
+/// The result of explaining a statement.
 #[derive(Debug, Default)]
 pub(crate) struct Explained {
-    /// Line by line.
+    /// The lines of the plan's text form.
     pub(crate) lines: Vec<String>,
-    /// What shards would be sent first.
+    /// The statements that would be sent to the shards first.
     pub(crate) parts: Vec<ShardStatement>,
-    /// The tables whose rows would be brought to one server.
+    /// The tables whose rows would be fetched to the compute node.
     pub(super) fetches: Vec<Fetch>,
 }
 
@@ -348,7 +348,7 @@ impl Explained {
     }
 }
 
-/// The plan of a statement.
+/// Plans a statement and describes the plan.
 pub(crate) fn explained(
     router: &Router,
     sql: &[u8],
@@ -372,7 +372,10 @@ pub(crate) fn explained(
             explained(router, &expansion.expanded(std::iter::empty()), view, catalog, session)?;
         plan.lines.insert(
             0,
-            format!("first the words of: {}", String::from_utf8_lossy(&expansion.query)),
+            format!(
+                "first collect the query expansion words: {}",
+                String::from_utf8_lossy(&expansion.query)
+            ),
         );
         return Ok(plan);
     }
@@ -391,7 +394,7 @@ pub(crate) fn explained(
         let lookup = template.lookup(&input).filter(|_| matches!(plan, Plan::Scatter(_)));
         if let Some(lookup) = lookup {
             lines.push(format!(
-                "  outside transactions only shards that global index {} names:",
+                "  outside transactions only the shards found in global index {}:",
                 lookup.index
             ));
             let asked = lookup.parts.iter();
@@ -403,7 +406,7 @@ pub(crate) fn explained(
         let fetches = if let Plan::Compute(compute) = plan { compute.fetches } else { Vec::new() };
         return Ok(Explained { lines, parts, fetches });
     }
-    // As a number each is planned as its value will be.
+    // Plan with 0 in place of each subquery, as its value will be a literal too.
     let (mut all, mut text, mut copied) = (Explained::default(), Vec::new(), 0);
     for place in first {
         let place = &place.text;
@@ -415,12 +418,12 @@ pub(crate) fn explained(
         copied = place.end;
     }
     text.extend_from_slice(&sql[copied..]);
-    all.lines.push("then, with 0 for what was found".into());
+    all.lines.push("then, with 0 in place of each subquery result".into());
     all.add(explained(router, &text, view, catalog, session)?);
     Ok(all)
 }
 
-/// What shards are sent for a plan, but for what depends on rows.
+/// Returns the shard statements of a plan, except those that depend on row data.
 fn parts(plan: &Plan, sql: &[u8], catalog: &Catalog) -> Vec<ShardStatement> {
     match plan {
         Plan::Single(single) => {

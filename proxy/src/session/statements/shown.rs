@@ -1,4 +1,4 @@
-//! SHOW of definitions: what any one shard answers, as the cluster's one server would say it.
+//! SHOW statements for schema objects: one shard's result, adjusted to describe the cluster.
 
 use super::{ddl::global::PREFIX, trigger};
 use crate::{
@@ -47,7 +47,7 @@ impl Session {
         show_definer(view.and_then(|view| view.definer.as_ref()), 1, table);
     }
 
-    /// The rows of a SHOW that meet a condition. It is asked as a query of those rows, so that it sees all shards.
+    /// Filters a SHOW by its WHERE condition. This runs as a query, so that it sees all shards.
     pub(super) async fn shown_where(
         &mut self,
         show: &[u8],
@@ -56,7 +56,7 @@ impl Session {
         let observed = self.exec.observed.clone();
         let mut table = Table::from(self.rows_as_shown(show).await?);
         let charset = self.exec.state.names().results().unwrap_or("utf8mb3");
-        // What a server shows of itself is in this character set, and gives way to any other.
+        // Server metadata uses this character set, which yields to any other in comparisons.
         let text = |digits: &str| format!("CONVERT(_{charset} x'{digits}' USING utf8mb3)");
         let mut numbered = table.clone();
         numbered.columns.push(ColumnDefinition::integer("_shardline_row", true));
@@ -76,7 +76,7 @@ impl Session {
         Ok(table)
     }
 
-    /// Indexes of the servers whose values a global index keeps apart are unique ones.
+    /// Marks the indexes that a unique global index enforces as unique.
     fn show_unique(&self, name: &TableName, table: &mut Table) {
         let catalog = self.exec.catalog();
         let Some(of) = catalog.table(&name.database, &name.table) else { return };
@@ -92,7 +92,7 @@ impl Session {
         }
     }
 
-    /// So are their columns, where they have one.
+    /// Marks the columns of single-column unique global indexes as UNI.
     fn show_unique_columns(&self, name: &TableName, table: &mut Table) {
         let catalog = self.exec.catalog();
         let Some(of) = catalog.table(&name.database, &name.table) else { return };
@@ -127,12 +127,12 @@ fn show_definer(definer: Option<&Definer>, column: usize, table: &mut Table) {
     }
 }
 
-/// Where a column of an answer stands.
+/// Returns the index of the named result column.
 fn place(table: &Table, name: &[u8]) -> Option<usize> {
     table.columns.iter().position(|column| column.name[..] == *name)
 }
 
-/// Whether a row that begins with a table's name is of one that holds a global index.
+/// Whether a row whose first column is a table name describes a global index table.
 pub(super) fn is_of_index(row: &[Option<Vec<u8>>]) -> bool {
     row.first().and_then(Option::as_ref).is_some_and(|name| name.starts_with(PREFIX.as_bytes()))
 }

@@ -1,7 +1,7 @@
-//! `information_schema` as one server's. A query that any one shard answers would see that shard's figures there, and what
-//! Shardline keeps for itself. Some of its tables stand for derived ones, which servers merge into the query: without
-//! Shardline's own schema and tables, with the figures of all shards, with keys that are unique over all shards, with the
-//! cluster's sessions.
+//! Presents `information_schema` as that of one server. A single shard would report only its own
+//! statistics, and expose Shardline's internal objects. Some tables are therefore replaced by
+//! derived tables, which servers merge into the query. These hide the internal schema and tables,
+//! and add cluster-wide statistics, global unique keys and the cluster's sessions.
 
 mod named;
 mod stand_in;
@@ -12,7 +12,8 @@ use named::Query;
 use shardline_router::plan::{ShardSql, Single, Target};
 use stand_in::{FIGURES, PARTITIONS, PROCESSLIST, StandIn, TABLES, name_of};
 
-/// What every shard tells of the rows of TABLES or PARTITIONS, as SHOW TABLE STATUS calls it. The session's own limit is for its answers.
+/// Builds the query for a shard's TABLES or PARTITIONS statistics, with the column names of SHOW
+/// TABLE STATUS. Its LIMIT overrides the session's `sql_select_limit`.
 fn status_of(table: &str) -> String {
     let (next, kind) = match table {
         TABLES => ("AUTO_INCREMENT", "TABLE_TYPE = 'BASE TABLE' AND"),
@@ -28,12 +29,12 @@ fn status_of(table: &str) -> String {
 }
 
 impl Session {
-    /// Whether a plan may need another text; most do not.
+    /// Whether a plan may read `information_schema` and need rewriting. Most do not.
     pub(crate) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
         single.target == Target::Any && named::is_mentioned(sql, self.exec.state.database())
     }
 
-    /// A plan for any one shard, with the text to send instead; None when nothing in it is to be replaced.
+    /// Rewrites a plan's `information_schema` tables; `None` if there is nothing to replace.
     pub(crate) async fn as_one_server(
         &mut self,
         single: &Single,
@@ -65,7 +66,7 @@ impl Session {
         Ok(Some(Single { sql: ShardSql::Edited { sql, keeps_parameters }, ..single.clone() }))
     }
 
-    /// What all shards together tell of each table or partition: its schema and name with a zero between them, then [`FIGURES`].
+    /// Returns cluster-wide rows per table or partition: `schema NUL name`, then [`FIGURES`].
     async fn figures(&mut self, of: &str) -> Result<Vec<Vec<Option<Vec<u8>>>>, Failure> {
         let catalog = self.exec.catalog();
         let mut merged = Merged::default();

@@ -1,4 +1,4 @@
-//! SHOW TABLE STATUS of the cluster: every shard is asked, and figures are added up as the tables' kinds say.
+//! SHOW TABLE STATUS for the cluster: queries every shard and combines statistics by table kind.
 
 use super::shown::is_of_index;
 use crate::{
@@ -15,14 +15,14 @@ use shardline_model::{
 };
 use std::collections::BTreeMap;
 
-/// Columns that are added up over the shards that have rows.
+/// Columns that are summed over the shards that hold the table's rows.
 const SUMS: [&str; 4] = ["Rows", "Data_length", "Index_length", "Data_free"];
-/// Columns whose largest value is the cluster's.
+/// Columns for which the maximum over the shards is reported.
 const LARGEST: [&str; 2] = ["Auto_increment", "Update_time"];
 
 type Row = Vec<Option<Vec<u8>>>;
 
-/// Asks all shards with the client's own text, and answers.
+/// Sends the client's statement to all shards and responds with the merged result.
 pub(super) async fn show_table_status(
     exec: &mut Executor,
     sql: &[u8],
@@ -41,7 +41,7 @@ pub(super) async fn show_table_status(
     exec.answer_table(&table, protocol, position)
 }
 
-/// Whether a shard's rows of a table count: those of a copy count once.
+/// Whether this shard's rows count toward a table's totals. A broadcast table counts once.
 pub(super) fn counts(catalog: &Catalog, database: &str, name: &str, shard: ShardId) -> bool {
     match catalog.table(database, name).map(|table| &table.kind) {
         Some(TableKind::Sharded(_)) => true,
@@ -50,7 +50,7 @@ pub(super) fn counts(catalog: &Catalog, database: &str, name: &str, shard: Shard
     }
 }
 
-/// The rows so far, by name.
+/// The merged rows so far, by table name.
 #[derive(Default)]
 pub(super) struct Merged {
     columns: Vec<shardline_wire::column::ColumnDefinition>,
@@ -104,7 +104,7 @@ fn join(columns: &[shardline_wire::column::ColumnDefinition], kept: &mut Row, ot
         let (one, two) = (number(kept.get(index)), number(other.get(index)));
         let larger = match (one, two) {
             (Some(one), Some(two)) => two > one,
-            // Times of one form compare as texts.
+            // Timestamps in one format compare correctly as strings.
             _ => other.get(index) > kept.get(index),
         };
         if let (Some(value), Some(other), true) = (kept.get_mut(index), other.get(index), larger) {

@@ -1,6 +1,6 @@
-//! Temporary tables. They are on a connection to one shard that the session keeps, and the session's statements
-//! are planned as if they were single tables there: a catalog of its own lies over that of the cluster. When the
-//! connection breaks the session ends, as it would on that server.
+//! Temporary tables. They live on one pinned connection to one shard, and are planned as single
+//! tables there through a per-session overlay on the catalog. If the connection breaks, the session
+//! ends, as it would on that server.
 
 use crate::{
     cluster::schema::{self, TextRow, full_name},
@@ -51,11 +51,11 @@ impl Session {
         self.answer_ok_at(position)
     }
 
-    /// Makes a table, and looks what it has become.
+    /// Creates a temporary table and reads back its definition.
     async fn make_temporary(&mut self, table: &TableName, sql: &[u8]) -> Result<(), Failure> {
         if self.exec.temporary.tables.len() >= TABLES_MAX {
-            let what = format!("more than {TABLES_MAX} temporary tables of one session");
-            return Err(SqlError::not_supported(what, "drop those that are not needed").into());
+            let what = format!("a session cannot have more than {TABLES_MAX} temporary tables");
+            return Err(SqlError::not_supported(what, "drop unused temporary tables").into());
         }
         let home = self.exec.temporary_home().await?;
         let made = self.exec.on_shard(home, sql).await;
@@ -66,7 +66,8 @@ impl Session {
         made.map(|_| ())
     }
 
-    /// CREATE TEMPORARY TABLE .. SELECT. Where it is going to hide a table that the query may read, the rows wait in another one.
+    /// CREATE TEMPORARY TABLE .. SELECT. If the new table would shadow one that the query may read,
+    /// the rows are staged in another temporary table first.
     async fn temporary_filled(
         &mut self,
         table: &TableName,
@@ -90,7 +91,7 @@ impl Session {
         self.run_inside(&keep, Protocol::Text).await?;
         let kept = format!("SELECT * FROM {}", full_name(&aside));
         let made = self.fill_temporary(table, filled, head, kept.as_bytes(), position).await;
-        // The answer is told by now, and a session whose connection has broken ends.
+        // The response is already sent, and a broken connection ends the session anyway.
         let _ = self.drop_temporary(&[aside]).await;
         made
     }
@@ -103,7 +104,7 @@ impl Session {
         query: &[u8],
         position: Position,
     ) -> Result<(), Failure> {
-        // Where the session's other temporary tables are, the query is understood.
+        // Prepare the query where the session's other temporary tables are visible.
         self.exec.temporary_home().await?;
         let catalog = self.exec.catalog_of(query);
         let prepared = self.prepare_on_shard(query, &catalog).await;
@@ -128,7 +129,7 @@ impl Session {
         inserted
     }
 
-    /// Drops those that are temporary; the others are given back.
+    /// Drops the tables that are temporary, and returns the others.
     pub(super) async fn drop_temporary(
         &mut self,
         tables: &[TableName],
@@ -145,8 +146,8 @@ impl Session {
         Ok(others)
     }
 
-    /// A schema change of a temporary table, by a statement that ordinary tables have too. What the server answers;
-    /// None when it is none.
+    /// Runs ALTER, TRUNCATE or RENAME on temporary tables and returns the server's response. `None`
+    /// if the statement does not target a temporary table.
     pub(super) async fn change_temporary(
         &mut self,
         kind: &DdlKind,
@@ -166,8 +167,8 @@ impl Session {
             return Ok(None);
         }
         if own < changed.len() {
-            let what = "temporary tables and others are renamed by one statement";
-            return Err(SqlError::not_supported(what, "rename them one by one").into());
+            let what = "cannot rename temporary and base tables in one statement";
+            return Err(SqlError::not_supported(what, "rename them separately").into());
         }
         let answer = self.exec.on_shard(home, sql).await?;
         for (old, new) in changed {
@@ -177,7 +178,7 @@ impl Session {
         Ok(Some(answer))
     }
 
-    /// Reads the definition of a table that was made or altered.
+    /// Reads the definition of a temporary table that was created or altered.
     async fn learn_temporary(&mut self, table: &TableName) -> Result<(), Failure> {
         let Some(home) = self.exec.temporary.home else { return Ok(()) };
         let full = full_name(table);

@@ -1,5 +1,5 @@
-//! What the session answers about transactions over several shards: those that are not done
-//! with, what became of one, and what an operator decides about one that is stuck.
+//! SQL statements about distributed transactions: listing unfinished ones, looking up an outcome,
+//! and letting an operator resolve a stuck one.
 
 use crate::{
     cluster::context::Shared,
@@ -15,7 +15,7 @@ use shardline_txn_driver::{
     stuck::Choice,
 };
 
-/// The transactions over several shards that a proxy knows to be not done with.
+/// Lists the unfinished distributed transactions that this proxy knows of.
 pub(crate) fn table(shared: &Shared) -> Table {
     let catalog = shared.meta.catalog();
     let name = |shard: ShardId| catalog.shard_name(shard);
@@ -96,35 +96,35 @@ pub(super) async fn transaction_status_table(
     let shards = exec.shared.meta.catalog().shard_ids();
     let status = exec.shared.distributed.status(xid, &shards).await;
     let (word, meaning) = match status {
-        TransactionStatus::Committed => ("committed", "it is on all its shards".into()),
+        TransactionStatus::Committed => ("committed", "committed on all its shards".into()),
         TransactionStatus::Aborted => (
             "aborted",
-            "nothing of it remains; SHOW TRANSACTIONS lists what is still being undone".into(),
+            "rolled back; SHOW TRANSACTIONS lists any changes still being undone".into(),
         ),
         TransactionStatus::Undecided => {
-            ("undecided", "it will be whole on all its shards or absent on all".into())
+            ("undecided", "in doubt: it will commit on all shards or on none".into())
         }
         TransactionStatus::Forgotten => (
             "forgotten",
-            "committed and forgotten if its COMMIT ended with 08007; without a trace if it \
-                 ended with another error"
+            "no record is left: it committed if COMMIT failed with SQLSTATE 08007, and rolled \
+             back if COMMIT failed with another error"
                 .into(),
         ),
         TransactionStatus::Finished => {
-            ("finished", "it ended long ago: nothing is kept about it".into())
+            ("finished", "ended long ago; its outcome is no longer recorded".into())
         }
-        TransactionStatus::Unknown => ("unknown", "no shard knows of it".into()),
+        TransactionStatus::Unknown => ("unknown", "no shard has a record of it".into()),
         TransactionStatus::Unreachable(silent) => {
             let names: Vec<_> = silent.iter().map(|shard| exec.shard_name(*shard)).collect();
-            ("unreachable", format!("no answer from {}", names.join(", ")))
+            ("unreachable", format!("no response from {}", names.join(", ")))
         }
     };
     table.push([Some(xid.to_string()), Some(word.to_owned()), Some(meaning)]);
     Ok(table)
 }
 
-/// CALL shardline.txn_resolve: the stuck branches of a transaction, or the one on `shard`;
-/// how many of their changes were undone, and how many left.
+/// CALL shardline.txn_resolve: resolves a transaction's stuck branches, or only the one on `shard`.
+/// Returns how many changes were undone and how many kept.
 pub(super) async fn resolve_transaction(
     exec: &Executor,
     xid: &str,
@@ -149,7 +149,7 @@ pub(super) async fn resolve_transaction(
         .map(|branch| branch.shard)
         .collect();
     if stuck.is_empty() {
-        let reason = format!("transaction {xid} is not stuck there, as far as this proxy knows");
+        let reason = format!("this proxy knows of no matching stuck branch of transaction {xid}");
         return Err(SqlError::not_resolved(&reason).into());
     }
     let mut table = transaction_resolve_columns();
@@ -165,7 +165,7 @@ fn shard_of_name(exec: &Executor, name: &str) -> Result<ShardId, SqlError> {
     let catalog = exec.shared.meta.catalog();
     let found = catalog.shards.iter().find(|(_, shard)| shard.name == name);
     found.map(|(id, _)| *id).ok_or_else(|| {
-        SqlError::not_resolved(&format!("there is no shard {name:?}; SHOW SHARDS lists them"))
+        SqlError::not_resolved(&format!("unknown shard {name:?}; SHOW SHARDS lists the shards"))
     })
 }
 

@@ -1,5 +1,5 @@
-//! Triggers: every shard has them, and runs them for the rows that clients change there. The account that makes them is the
-//! configured one, which stays; what Shardline itself does with rows comes by that account too, and runs none.
+//! Trigger DDL. Every shard has each trigger and fires it for client DML. Triggers are created by
+//! the permanent, configured account; Shardline's own row changes use it too, and fire none.
 
 use crate::{
     cluster::context::Shared,
@@ -20,26 +20,29 @@ use shardline_router::{
 };
 use shardline_txn_driver::control::{ControlConnection, ControlError};
 
-/// Why a table with triggers is not spread anew.
-pub(super) const NOT_SPREAD: &str = "the table that its rows go to would have none";
-/// Seconds that a server may wait for statements on the table. None is there: the cluster's lock stands.
+/// The reason why a table with triggers cannot be resharded.
+pub(super) const NOT_SPREAD: &str = "resharding would not copy it to the new table";
+/// The server's `lock_wait_timeout`, in seconds. The cluster's table lock keeps statements away.
 const WAIT_S: u32 = 3;
 
 impl Session {
-    /// Makes or drops one on all shards, while nobody uses the table.
+    /// Creates or drops a trigger on all shards. Creating one locks its table.
     pub(super) async fn trigger_statement(
         &mut self,
         statement: &TriggerStatement,
     ) -> Result<(), Failure> {
         self.exec.commit_implicitly().await?;
         if self.table_lock.is_some() {
-            let what = "the session has locked tables, and a trigger needs a lock of its own";
-            return Err(SqlError::not_supported(what, "UNLOCK TABLES first").into());
+            let what = "cannot create or drop a trigger while the session holds table locks";
+            return Err(SqlError::not_supported(what, "run UNLOCK TABLES first").into());
         }
         let catalog = self.exec.catalog();
         if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
-            let what = format!("shard '{}' is getting the cluster's definitions", joining.name);
-            return Err(SqlError::not_supported(what, "send it again when it is there").into());
+            let what = format!(
+                "shard '{}' is joining the cluster and still receiving the schema",
+                joining.name
+            );
+            return Err(SqlError::not_supported(what, "retry after the shard has joined").into());
         }
         let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
         match statement {
@@ -60,7 +63,7 @@ impl Session {
                 drop(catalog);
                 let full = quote_qualified(&name.database, &name.table);
                 for (number, shard) in shards.into_iter().enumerate() {
-                    // Where it was begun it is ended.
+                    // Once the first shard has dropped it, finish on all the others.
                     let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
                     self.exec
                         .on_shard(shard, format!("DROP TRIGGER {condition}{full}").as_bytes())
@@ -82,17 +85,17 @@ impl Session {
             let error = match self.make_trigger_on(*shard, name, create).await {
                 Err(error) => error,
                 Ok(notes) => {
-                    // All say the same.
+                    // All shards return the same notes.
                     for (number, text) in notes.into_iter().filter(|_| done == 0) {
                         self.exec.tell_note(number, text);
                     }
                     continue;
                 }
             };
-            // One that was there before must stay.
+            // Do not drop a trigger that may have existed before.
             for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
                 let full = quote_qualified(&name.database, &name.table);
-                // What failed first is what the client is told.
+                // Report the first error.
                 let _ = self
                     .exec
                     .on_shard(*shard, format!("DROP TRIGGER IF EXISTS {full}").as_bytes())
@@ -118,7 +121,7 @@ impl Session {
         create: &str,
     ) -> Result<Vec<(u16, String)>, ControlError> {
         let control = &self.exec.shared.distributed.control;
-        // It is not kept: these settings are for the trigger, which runs under them.
+        // Use a throwaway connection: these settings are only for the trigger, which keeps them.
         let mut connection: ControlConnection = control.new_connection(shard).await?;
         let mode =
             self.exec.state.variable("sql_mode").map_or("@@global.sql_mode", |mode| mode.as_str());
@@ -144,7 +147,7 @@ impl Session {
     }
 }
 
-/// SHOW TRIGGERS and SHOW CREATE TRIGGER, with the bodies as they were written.
+/// Restores the trigger bodies as written, in SHOW TRIGGERS and SHOW CREATE TRIGGER.
 pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
     for value in rows.iter_mut().flatten().flatten() {
         if let Ok(text) = std::str::from_utf8(value) {
@@ -153,7 +156,7 @@ pub(super) fn show_plain(rows: &mut [Vec<Option<Vec<u8>>>]) {
     }
 }
 
-/// Refuses a trigger that would take rows to where they are not looked for, or copies apart.
+/// Rejects a trigger that would misplace rows, or make a broadcast table's copies diverge.
 fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Result<(), SqlError> {
     let TriggerStatement::Create { table, assigned, unsteady, body, .. } = statement else {
         return Ok(());
@@ -164,9 +167,11 @@ fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Resu
     let refuse = |why: String, hint: &str| Err(SqlError::not_supported(why, hint));
     let name = &found.name;
     if catalog.global_indexes_of(found.id).next().is_some() {
-        let why =
-            format!("'{name}' has a global index, and what changes its rows is done on copies");
-        return refuse(why, "drop the index, or let the application do it");
+        let why = format!(
+            "table '{name}' has a global index, so its DML runs as staged writes, where \
+                 triggers do not fire"
+        );
+        return refuse(why, "drop the index, or move the trigger's logic to the application");
     }
     let stored = called::is_volatile(body.as_bytes(), mode, Some(&table.database), catalog);
     match (&found.kind, unsteady.as_deref().or(stored.then_some("a stored function"))) {
@@ -176,15 +181,18 @@ fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Resu
             let mut keys = keys.map(|column| column.name.as_str());
             match keys.find(|key| is_assigned(key)) {
                 Some(key) => refuse(
-                    format!("the trigger gives '{key}' a value, by which '{name}' is spread"),
-                    "let the application give it",
+                    format!("the trigger assigns '{key}', a shard key column of '{name}'"),
+                    "set the value in the application",
                 ),
                 None => Ok(()),
             }
         }
         (TableKind::Broadcast, Some(function)) => refuse(
-            format!("every shard has '{name}', and {function} says something else on each"),
-            "let the application give the value",
+            format!(
+                "'{name}' is a broadcast table, and the result of {function} may differ between \
+                 shards"
+            ),
+            "set the value in the application",
         ),
         (TableKind::Broadcast, None) | (TableKind::Single { .. }, _) => Ok(()),
     }
@@ -199,16 +207,17 @@ fn calls_no_reader(
     match called::reads_tables(body.as_bytes(), mode, Some(&name.database), catalog) {
         true => Err(SqlError::not_supported(
             format!(
-                "the trigger '{}' calls a function that reads tables, and would see those of one shard",
+                "trigger '{}' calls a function that reads tables, but would see only one shard's \
+                 rows",
                 name.table
             ),
-            "let a procedure do it, or the application",
+            "move the logic to a procedure or to the application",
         )),
         false => Ok(()),
     }
 }
 
-/// Refuses where a trigger that is there calls a function that reads tables.
+/// Fails if an existing trigger calls a function that reads tables.
 pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), SqlError> {
     let sql =
         "SELECT trigger_schema, trigger_name, action_statement FROM information_schema.triggers";
@@ -229,7 +238,7 @@ pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), S
     })
 }
 
-/// Refuses something, with the reason, where one of these tables has a trigger.
+/// Fails, giving `why` as the reason, if any of these tables has a trigger.
 pub(crate) async fn check_none(
     shared: &Shared,
     shard: ShardId,
@@ -254,8 +263,8 @@ pub(crate) async fn check_none(
         name.map_or_else(String::new, |name| String::from_utf8_lossy(name).into_owned())
     };
     Err(SqlError::not_supported(
-        format!("'{}' has the trigger '{}': {why}", name(1), name(0)),
-        "drop the trigger meanwhile, or let the application do what it does",
+        format!("table '{}' has trigger '{}': {why}", name(1), name(0)),
+        "drop the trigger temporarily, or move its logic to the application",
     ))
 }
 

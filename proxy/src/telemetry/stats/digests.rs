@@ -1,47 +1,47 @@
-//! Digests with their times: the newest thousand of each thread, and one for all that had to make room.
+//! Per-digest statistics: each thread's 1,000 most recently used digests, and a total for the rest.
 
 use super::histogram::Histogram;
 use serde::{Deserialize, Serialize};
 use shardline_router::template::StatementDigest;
 use std::{collections::HashMap, hash::BuildHasherDefault, sync::Arc, time::Duration};
 
-/// Digests of one thread.
+/// Maximum number of digests per thread.
 const DIGESTS_MAX: usize = 1_000;
 
-/// Where a thread counts a digest. Another digest may have its place by the time it is used: then it is
-/// counted with those that made room.
+/// A digest's position in a thread's table. If the digest is evicted before the slot is used, the
+/// call counts toward the evicted total.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Slot {
     place: u32,
     key: u64,
 }
 
-/// What is known of one digest.
+/// Statistics of one statement digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestStat {
-    /// What it is called by.
+    /// The digest's hash.
     pub id: u64,
-    /// Its text; values are marks.
+    /// The normalized SQL text, with placeholders for literals.
     pub text: Arc<str>,
-    /// The database that it ran in.
+    /// The default database it ran in, if any.
     pub database: Option<Arc<str>>,
-    /// How often it ran.
+    /// Number of calls.
     pub calls: u64,
-    /// How often it failed.
+    /// Number of failed calls.
     pub errors: u64,
-    /// The time that it took, all together.
+    /// Total latency of all calls.
     pub total: Duration,
-    /// The longest time.
+    /// Maximum latency of one call.
     pub longest: Duration,
-    /// The shards of all calls, added up.
+    /// Number of shards used, summed over all calls.
     pub shards: u64,
     /// Calls on more than one shard.
     pub several_shards: u64,
-    /// The first call, in seconds since 1970.
+    /// Time of the first call, in Unix seconds.
     pub first_unix_s: u64,
-    /// The last one.
+    /// Time of the last call, in Unix seconds.
     pub last_unix_s: u64,
-    /// How long calls took.
+    /// Latency histogram.
     pub times: Histogram,
 }
 
@@ -60,7 +60,7 @@ impl DigestStat {
         self.times.count(took);
     }
 
-    /// Adds the calls of another one.
+    /// Merges `other` into these statistics.
     pub fn add(&mut self, other: &Self) {
         if other.calls == 0 {
             return;
@@ -80,17 +80,17 @@ impl DigestStat {
     }
 }
 
-/// Digests of all threads, or of several proxies.
+/// Digest statistics merged across threads or proxies.
 #[derive(Clone, Debug, Default)]
 pub struct DigestTotals {
-    /// Those that are kept.
+    /// The retained digests.
     pub digests: Vec<DigestStat>,
-    /// All that had to make room.
+    /// The total of all evicted digests.
     pub other: DigestStat,
 }
 
 impl DigestTotals {
-    /// Adds others.
+    /// Merges `others` into the totals by digest id.
     pub fn add<'a>(&mut self, others: impl IntoIterator<Item = &'a DigestStat>) {
         let known = self.digests.iter().enumerate();
         let mut known: HashMap<u64, usize> = known.map(|(place, stat)| (stat.id, place)).collect();
@@ -106,7 +106,7 @@ impl DigestTotals {
     }
 }
 
-/// The keys are hashes already.
+/// An identity hasher, for keys that are already hashes.
 #[derive(Debug, Default)]
 struct AsItIs(u64);
 
@@ -124,19 +124,19 @@ impl std::hash::Hasher for AsItIs {
     }
 }
 
-/// Digests of one thread.
+/// One thread's digests, with LRU eviction.
 #[derive(Debug, Default)]
 pub(super) struct DigestTable {
     places: HashMap<u64, u32, BuildHasherDefault<AsItIs>>,
     digests: Vec<DigestStat>,
-    /// When each was used last, by a count of uses.
+    /// The value of `uses` when each digest was last used.
     used: Vec<u64>,
     uses: u64,
     other: DigestStat,
 }
 
 impl DigestTable {
-    /// The place of a digest; made when it is new.
+    /// Returns a digest's slot, inserting the digest if it is new.
     pub(super) fn slot(&mut self, digest: &StatementDigest) -> Slot {
         let key = digest.key;
         if let Some(place) = self.places.get(&key) {
@@ -185,13 +185,13 @@ impl DigestTable {
         }
     }
 
-    /// What the digest of a place is called by, its text and its database.
+    /// Returns the id, text and database of a slot's digest; `None` if it was evicted.
     pub(super) fn named(&self, slot: Slot) -> Option<(u64, Arc<str>, Option<Arc<str>>)> {
         let stat = self.digests.get(slot.place as usize).filter(|stat| stat.id == slot.key)?;
         Some((stat.id, stat.text.clone(), stat.database.clone()))
     }
 
-    /// Adds all of this thread.
+    /// Merges this thread's statistics into `totals`.
     pub(super) fn add_to(&self, totals: &mut DigestTotals) {
         totals.other.add(&self.other);
         totals.add(self.digests.iter().filter(|stat| stat.calls > 0));
@@ -216,7 +216,7 @@ mod tests {
         let second = table.slot(&digest(1));
         let newest = table.slot(&digest(DIGESTS_MAX));
         table.count(newest, Duration::from_millis(1), false, 1, 8);
-        // Its place is another's by now.
+        // This digest has been evicted.
         table.count(second, Duration::from_millis(1), false, 1, 8);
         let mut totals = DigestTotals::default();
         table.add_to(&mut totals);

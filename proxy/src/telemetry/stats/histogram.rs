@@ -1,17 +1,17 @@
-//! Times by size: four boxes for each doubling, from a microsecond to four minutes. A quantile is off by an
-//! eighth at most.
+//! A logarithmic latency histogram with 4 buckets per doubling, from 1 µs to about 4 minutes.
+//! Quantiles are accurate to 12.5%.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Boxes for one doubling, as a power of two.
+/// Log2 of the number of buckets per doubling.
 const FINE_BITS: u32 = 2;
-/// Doublings of a microsecond.
+/// Number of doublings covered, starting from 1 µs.
 const DOUBLINGS: u32 = 28;
-/// All boxes.
+/// Total number of buckets.
 const BOXES: usize = ((DOUBLINGS - FINE_BITS + 1) << FINE_BITS) as usize;
 
-/// How many times were how long. It is written as the boxes that are not empty, each with its number.
+/// A latency histogram. Serialized as (index, count) pairs of the non-empty buckets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "Vec<(usize, u32)>", from = "Vec<(usize, u32)>")]
 pub struct Histogram {
@@ -43,7 +43,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts a time.
+    /// Records one latency.
     pub fn count(&mut self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         if let Some(one) = self.boxes.get_mut(box_of(us)) {
@@ -51,14 +51,14 @@ impl Histogram {
         }
     }
 
-    /// Adds all of another one.
+    /// Merges `other` into this histogram.
     pub fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.boxes.iter_mut().zip(&other.boxes) {
             *mine = mine.saturating_add(*theirs);
         }
     }
 
-    /// The time, in microseconds, that so much of all (0 to 1) did not exceed. None when nothing was counted.
+    /// Returns the quantile `part` (0 to 1) in microseconds, or `None` if the histogram is empty.
     pub fn quantile_us(&self, part: f64) -> Option<u64> {
         let all: u64 = self.boxes.iter().map(|count| u64::from(*count)).sum();
         if all == 0 {
@@ -76,7 +76,7 @@ impl Histogram {
     }
 }
 
-/// The box of a number: below four each has its own, then four for each doubling.
+/// Returns the bucket for `us`: one per value below 4, then 4 per doubling.
 fn box_of(us: u64) -> usize {
     let fine = 1 << FINE_BITS;
     if us < fine {
@@ -88,7 +88,7 @@ fn box_of(us: u64) -> usize {
     (number as usize).min(BOXES - 1)
 }
 
-/// The smallest number of a box.
+/// Returns the lower bound of a bucket, in microseconds.
 fn lowest(number: usize) -> u64 {
     let fine = 1 << FINE_BITS;
     let number = number as u64;

@@ -1,28 +1,28 @@
-//! A few transactions of each minute, drawn evenly of all that a thread has served, with the keys that they
-//! reached: what a placement that is planned is tried with.
+//! Keeps a uniform per-minute reservoir sample of each thread's transactions, with the shard keys
+//! that they accessed. The samples are used to evaluate a planned placement.
 
 use shardline_model::sample::{SAMPLED_STATEMENTS_MAX, SampledStatement, SampledTransaction};
 use std::collections::VecDeque;
 
-/// Transactions that all threads together keep of a minute.
+/// Transactions sampled per minute, divided among all threads.
 const KEPT_MAX: usize = 128;
-/// Minutes that are kept.
+/// Number of minutes for which samples are retained.
 pub const SAMPLED_MINUTES: usize = 240;
 
-/// Whether the transaction that a session is in is kept.
+/// Whether a session's current transaction is sampled.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Sampling {
-    /// It has not begun, as far as rows go.
+    /// Not decided: the transaction has not accessed any rows yet.
     #[default]
     Open,
-    /// It is not.
+    /// The transaction is not sampled.
     Passed,
-    /// It is.
+    /// The transaction is sampled.
     Drawn(Box<SampledTransaction>),
 }
 
 impl Sampling {
-    /// Adds a statement to a transaction that is kept.
+    /// Records a statement if the transaction is sampled.
     pub(super) fn add(&mut self, statement: impl FnOnce() -> SampledStatement) {
         if let Self::Drawn(transaction) = self
             && transaction.statements.len() < SAMPLED_STATEMENTS_MAX
@@ -32,18 +32,18 @@ impl Sampling {
     }
 }
 
-/// Transactions of one minute.
+/// One minute's transaction sample.
 #[derive(Clone, Debug, Default)]
 pub struct SampledMinute {
-    /// Its begin, in seconds since 1970.
+    /// Start of the minute, in Unix seconds.
     pub unix_s: u64,
-    /// How many there were.
+    /// Total number of transactions in the minute.
     pub seen: u64,
-    /// Some of them.
+    /// The sampled transactions.
     pub kept: Vec<SampledTransaction>,
 }
 
-/// Those of one thread.
+/// One thread's transaction samples.
 #[derive(Debug)]
 pub(super) struct KeySamples {
     kept_max: usize,
@@ -60,12 +60,12 @@ impl Default for KeySamples {
 }
 
 impl KeySamples {
-    /// Those of one of so many threads.
+    /// Creates the sampler for one of `threads` threads.
     pub(super) fn of_threads(threads: usize) -> Self {
         Self { kept_max: (KEPT_MAX / threads.max(1)).max(8), ..Self::default() }
     }
 
-    /// A number below `end`.
+    /// Returns a pseudorandom number below `end`.
     fn below(&mut self, end: u64) -> u64 {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
@@ -73,7 +73,7 @@ impl KeySamples {
         ((u128::from(self.random) * u128::from(end)) >> 64) as u64
     }
 
-    /// Whether a transaction that begins is to be kept: each of a minute with the same probability.
+    /// Decides whether to sample a new transaction; all in a minute are equally likely.
     pub(super) fn draw(&mut self) -> Sampling {
         self.now.seen += 1;
         let (seen, kept_max) = (self.now.seen, self.kept_max as u64);
@@ -83,7 +83,7 @@ impl KeySamples {
         }
     }
 
-    /// Keeps one that has ended.
+    /// Stores a finished transaction, replacing a random one if the reservoir is full.
     pub(super) fn keep(&mut self, transaction: SampledTransaction) {
         if self.now.kept.len() < self.kept_max {
             self.now.kept.push(transaction);
@@ -95,7 +95,7 @@ impl KeySamples {
         }
     }
 
-    /// It is this second.
+    /// Advances the clock, starting a new minute if needed.
     pub(super) fn tick(&mut self, unix_s: u64) {
         let minute = unix_s / 60 * 60;
         if self.now.unix_s == minute {
@@ -112,7 +112,7 @@ impl KeySamples {
         self.past.push_back(old);
     }
 
-    /// All that are kept, the oldest first.
+    /// Returns the minutes that have samples, oldest first.
     pub(super) fn all(&self) -> impl Iterator<Item = &SampledMinute> {
         self.past.iter().chain([&self.now]).filter(|minute| !minute.kept.is_empty())
     }

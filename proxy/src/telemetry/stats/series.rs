@@ -1,5 +1,5 @@
-//! Rates over time: seconds for ten minutes, then tens, minutes and tens of minutes, up to a week. The memory
-//! is the same from the beginning to the end.
+//! A time series of statement rates in bounded memory: 1 s resolution for 10 minutes, then 10 s, 1
+//! minute and 10 minutes, up to a week.
 
 use super::histogram::Histogram;
 use serde::{Deserialize, Serialize};
@@ -8,42 +8,42 @@ use std::{
     time::Duration,
 };
 
-/// How far back it goes.
+/// The retention period of the series.
 pub const SERIES_SPAN: Duration = Duration::from_secs(7 * 86_400);
-/// Seconds of a point, and how many such points there are.
+/// Seconds per point and number of points, for each resolution.
 const LEVELS: [(u64, usize); 4] = [(1, 600), (10, 720), (60, 1_440), (600, 1_008)];
 
-/// What happened in so many seconds.
+/// Statistics for one time interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
-    /// Its end, in seconds since 1970.
+    /// End of the interval, in Unix seconds.
     pub unix_s: u64,
-    /// How many seconds it stands for.
+    /// Length of the interval, in seconds.
     pub seconds: u64,
-    /// Statements that ended.
+    /// Number of statements that finished.
     pub statements: u64,
-    /// Those that failed.
+    /// Number of statements that failed.
     pub errors: u64,
-    /// How long they took.
+    /// Latency histogram.
     pub times: Histogram,
-    /// The most sessions.
+    /// Peak number of sessions.
     pub sessions: u64,
-    /// The most statements that ran at a time.
+    /// Peak number of concurrently running statements.
     pub running: u64,
 }
 
 impl Point {
-    /// Half of the statements took no longer, in microseconds; None when there were none.
+    /// Returns the median latency in microseconds, or `None` if no statement finished.
     pub fn p50_us(&self) -> Option<u64> {
         self.times.quantile_us(0.5)
     }
 
-    /// Of a hundred all but one took no longer.
+    /// Returns the p99 latency in microseconds, or `None` if no statement finished.
     pub fn p99_us(&self) -> Option<u64> {
         self.times.quantile_us(0.99)
     }
 
-    /// Points of several proxies as those of one, in the order of time. All stand for as many seconds.
+    /// Sums the points of several proxies by time, in order. All must have the same resolution.
     pub fn added(points: impl IntoIterator<Item = Point>) -> Vec<Point> {
         let mut sums: BTreeMap<u64, Point> = BTreeMap::new();
         for point in points {
@@ -62,7 +62,7 @@ impl Point {
     }
 }
 
-/// What was counted.
+/// Statement counts and latencies accumulated for a point.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     statements: u64,
@@ -77,7 +77,7 @@ impl Counters {
         self.times.count(took);
     }
 
-    /// Takes what another one has.
+    /// Adds `other` to these counters and resets it.
     pub(super) fn take(&mut self, other: &mut Counters) {
         if other.statements == 0 {
             return;
@@ -102,13 +102,13 @@ struct Level {
     open: Counters,
     sessions: u64,
     running: u64,
-    /// Which point is being filled: its end divided by `seconds`.
+    /// Index of the interval being filled, in units of `seconds` since the epoch.
     at: Option<u64>,
 }
 
 impl Level {
     fn push(&mut self, now: u64, counters: &Counters, sessions: u64, running: u64) {
-        // The second that ends now belongs to the point that it lies in.
+        // `now` is the end of the second being added.
         let at = now.saturating_sub(1) / self.seconds;
         if self.at.is_some_and(|open| open != at) {
             self.close();
@@ -145,12 +145,12 @@ impl Level {
     }
 }
 
-/// Up to where somebody knows the points of each resolution but the finest.
+/// The end time of the last persisted point, for each resolution except the finest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Known([u64; LEVELS.len() - 1]);
 
 impl Known {
-    /// These are known too, but for those that were not over for some seconds at `now`.
+    /// Marks `points` as persisted, except those that ended within 2 s of `now` or later.
     pub(crate) fn add(&mut self, points: &[Point], now: u64) {
         for point in points.iter().filter(|point| point.unix_s + 2 < now) {
             let level = LEVELS.iter().skip(1).position(|(seconds, _)| *seconds == point.seconds);
@@ -161,18 +161,18 @@ impl Known {
     }
 }
 
-/// The resolution that goes back so far: seconds of a point.
+/// Returns the seconds per point of the finest resolution that covers `span`.
 pub(crate) fn step_of(span: Duration) -> u64 {
     let reaches = |(seconds, points): &&(u64, usize)| seconds * *points as u64 >= span.as_secs();
     LEVELS.iter().find(reaches).unwrap_or(&LEVELS[LEVELS.len() - 1]).0
 }
 
-/// Each resolution but the finest: seconds of a point, and how far back it goes in seconds.
+/// Returns seconds per point and retention in seconds, for each resolution except the finest.
 pub(crate) fn spans() -> impl Iterator<Item = (u64, u64)> {
     LEVELS.iter().skip(1).map(|(seconds, points)| (*seconds, seconds * *points as u64))
 }
 
-/// All resolutions.
+/// The time series at all resolutions.
 #[derive(Debug)]
 pub(super) struct Series {
     levels: [Level; LEVELS.len()],
@@ -201,7 +201,7 @@ impl Series {
         }
     }
 
-    /// The finest points that go so far back.
+    /// Returns the finest resolution that covers `span` (seconds per point), and its points.
     pub(super) fn points(&self, span: Duration) -> (u64, Vec<Point>) {
         let step = step_of(span);
         let level = self.levels.iter().find(|level| level.seconds == step);
@@ -211,8 +211,8 @@ impl Series {
         (level.seconds, level.points.iter().skip(skipped).cloned().collect())
     }
 
-    /// Of each resolution but the finest: the points that end after the last one that is known, at most so many,
-    /// and the one that is being filled.
+    /// Returns, for each resolution except the finest, up to `points_max` points after `known`,
+    /// plus the unfinished point.
     pub(super) fn after(&self, known: &Known, points_max: usize) -> Vec<Point> {
         let mut all = Vec::new();
         for (level, known) in self.levels.iter().skip(1).zip(known.0) {
@@ -227,7 +227,7 @@ impl Series {
         self.levels[0].points.back().cloned()
     }
 
-    /// The newest second's point, and the median of the 99th percentiles of those of the last `seconds`.
+    /// Returns the newest 1 s point, and the median p99 over the last `seconds` seconds.
     pub(super) fn usual(&self, seconds: usize) -> Option<(Point, Option<u64>)> {
         let points = &self.levels[0].points;
         let newest = points.iter().rev().take(seconds);

@@ -1,11 +1,11 @@
-//! The newest slow statements, as they ended.
+//! The in-memory log of recent slow statements, in order of completion.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use shardline_model::id::ShardId;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-/// Statements that are kept.
+/// Maximum number of statements retained.
 const KEPT_MAX: usize = 1_000;
 
 /// How long a shard took for its part.
@@ -13,40 +13,40 @@ const KEPT_MAX: usize = 1_000;
 pub struct ShardTime {
     /// The shard.
     pub shard: ShardId,
-    /// From the statement's beginning to the end of its answer; None when nobody looked.
+    /// Time from the statement's start to the end of this shard's response; `None` if unmeasured.
     pub took: Option<Duration>,
 }
 
-/// A statement that took long.
+/// An entry in the slow statement log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlowStatement {
-    /// Counted from 1.
+    /// The entry's sequence number, starting at 1.
     pub number: u64,
-    /// When it ended, in milliseconds since 1970.
+    /// When the statement finished, in Unix milliseconds.
     pub unix_ms: u64,
-    /// How long it took.
+    /// The statement's latency.
     pub took: Duration,
-    /// Its digest.
+    /// The digest id.
     pub digest: u64,
-    /// The digest's text: values are marks.
+    /// The normalized SQL text, with placeholders for literals.
     pub text: Arc<str>,
-    /// The text with its values, which not everybody may see; None when it is long.
+    /// The SQL text including literals, which not every user may see; `None` if too long.
     pub sample: Option<Arc<str>>,
     /// The database it ran in.
     pub database: Option<Arc<str>>,
-    /// Who ran it.
+    /// The user name.
     pub user: String,
-    /// From where.
+    /// The client's address.
     pub host: String,
-    /// In which session.
+    /// The session's connection id.
     pub session: u32,
-    /// The number of its error.
+    /// The error number, if the statement failed.
     pub error: Option<u16>,
     /// The shards it ran on.
     pub shards: Vec<ShardTime>,
 }
 
-/// All of them.
+/// A ring buffer of slow statements.
 #[derive(Debug, Default)]
 pub(super) struct SlowLog {
     kept: Mutex<Kept>,

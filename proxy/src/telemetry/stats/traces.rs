@@ -1,29 +1,29 @@
-//! Statements that are part of a trace. Their client says so in a comment, as the W3C writes it:
-//! `/*traceparent='00-TRACE-SPAN-01'*/`. They wait here until somebody takes them to a collector.
+//! Buffers traced statements until they are exported to a collector. A client marks a statement
+//! with a W3C trace context comment: `/*traceparent='00-TRACE-SPAN-01'*/`.
 
 use super::slow::ShardTime;
 use parking_lot::Mutex;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-/// Statements that may wait; later ones are not kept.
+/// Maximum number of buffered statements; further ones are dropped.
 const WAITING_MAX: usize = 4_096;
-/// The comment is within so many bytes of a text's begin or end.
+/// The comment must be within this many bytes of the start or end of the SQL text.
 const LOOKED_AT: usize = 1_024;
 const NAME: &[u8] = b"traceparent=";
-/// `00-` with 32 digits, 16 digits and 2 digits.
+/// Length of a `traceparent` value: `00-`, then fields of 32, 16 and 2 hex digits.
 const VALUE_BYTES: usize = 55;
 
-/// What a statement belongs to.
+/// A statement's W3C trace context.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceParent {
-    /// The trace.
+    /// The trace id.
     pub trace: u128,
-    /// The client's own span.
+    /// The id of the client's span.
     pub span: u64,
 }
 
 impl TraceParent {
-    /// That of a text; None also when the client does not want the trace to be kept.
+    /// Finds the trace context in SQL text; `None` if it is absent or not sampled.
     pub fn of(sql: &[u8]) -> Option<Self> {
         let last = sql.len().saturating_sub(LOOKED_AT);
         let parts = [&sql[last..], &sql[..last.min(LOOKED_AT)]];
@@ -35,7 +35,7 @@ impl TraceParent {
         Self::read(found?)
     }
 
-    /// That of a value as the W3C writes it.
+    /// Parses a W3C `traceparent` value; `None` if it is invalid or not sampled.
     pub fn read(value: &str) -> Option<Self> {
         let mut fields = value.split('-');
         let (version, trace, span, flags) =
@@ -49,28 +49,28 @@ impl TraceParent {
     }
 }
 
-/// A statement of a trace, as it ended.
+/// A finished statement that belongs to a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracedStatement {
-    /// What it belongs to.
+    /// The client's trace context.
     pub parent: TraceParent,
-    /// When it began, since 1970.
+    /// Start time, since the Unix epoch.
     pub began: Duration,
-    /// How long it took.
+    /// The statement's latency.
     pub took: Duration,
-    /// Its digest's text: values are marks.
+    /// The normalized SQL text, with placeholders for literals.
     pub text: Arc<str>,
     /// The database it ran in.
     pub database: Option<Arc<str>>,
-    /// In which session.
+    /// The session's connection id.
     pub session: u32,
-    /// The number of its error.
+    /// The error number, if the statement failed.
     pub error: Option<u16>,
     /// The shards it ran on.
     pub shards: Vec<ShardTime>,
 }
 
-/// Those that wait.
+/// The buffer of traced statements awaiting export.
 #[derive(Debug, Default)]
 pub(super) struct Traces {
     waiting: Mutex<VecDeque<TracedStatement>>,

@@ -1,6 +1,6 @@
-//! Follows the binlogs of all shards for the auditor: from their ends as they are when it begins, and a
-//! round a second. One proxy of the cluster does, the one whose janitor acts; a server that has
-//! not what was read last is read from its end anew, and nothing is said of what lay between.
+//! Reads the binlogs of all shards for the auditor, starting at their current ends, in one round
+//! per second. Only the proxy with the active janitor does this. If a server lacks the last
+//! position read, reading restarts at the end of the binlogs and the gap is not audited.
 
 use super::{Auditor, Verdict, Violation, gather::Gatherer};
 use crate::{
@@ -20,35 +20,35 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two rounds.
+/// Interval between rounds.
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long a round may take; what it has read stays read.
+/// Timeout for one round; its progress is kept.
 const ROUND_MAX: Duration = Duration::from_secs(60);
-/// Violations that are kept to be shown.
+/// Maximum number of violations kept for display.
 const VIOLATIONS_MAX: usize = 64;
 
-/// What the auditor found, for others to see.
+/// The auditor's published results.
 #[derive(Default)]
 pub struct Findings {
     violations: Mutex<VecDeque<(Violation, Instant)>>,
     counts: Mutex<Counts>,
 }
 
-/// How many transactions were judged how, since the process began.
+/// Transactions by verdict since the process started.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
     /// Transactions on whose outcome all shards agree.
     pub agreed: u64,
     /// Transactions that are not atomic.
     pub violations: u64,
-    /// Of which nothing can be said: they began before the reading, or rows are not readable.
+    /// Transactions without a verdict: they began before the audit, or have unreadable rows.
     pub unknown: u64,
-    /// Not judged yet.
+    /// Transactions that still await a verdict.
     pub open: usize,
 }
 
 impl Findings {
-    /// How many there were.
+    /// The number of audited transactions, by verdict.
     pub fn counts(&self) -> Counts {
         *self.counts.lock()
     }
@@ -62,7 +62,7 @@ impl Findings {
         }
     }
 
-    /// The last violations, with the time since each was found.
+    /// The most recent violations, each with the time since it was found.
     pub fn violations(&self) -> Vec<(Violation, Duration)> {
         let violations = self.violations.lock();
         violations.iter().map(|(one, found)| (one.clone(), found.elapsed())).collect()
@@ -77,14 +77,14 @@ impl Findings {
     }
 }
 
-/// Runs until told to stop.
+/// Runs the auditor until shutdown.
 pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
     let mut following: Option<Following> = None;
     let telemetry = Telemetry::default();
     while stop.or(tokio::time::sleep(PERIOD)).await.is_some() {
         let catalog = distributed.meta.catalog();
         let shards = catalog.shard_ids();
-        // Without a guard there are no transactions over several shards.
+        // Distributed transactions cannot run without a guard.
         if !distributed.acts() || catalog.guards.is_empty() {
             following = None;
             telemetry.idle();
@@ -98,14 +98,14 @@ pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
             };
             let read = tokio::time::timeout(ROUND_MAX, current.round(&distributed)).await;
             if !current.is_of(&distributed, &shards) {
-                let reason = "a primary was replaced while its log was read".to_owned();
+                let reason = "a primary was replaced while its binlog was being read".to_owned();
                 return Err(SearchError::Never(reason));
             }
             match read {
                 Ok(Ok(())) => current.judge(&distributed, &telemetry),
                 Ok(Err(error)) if error.is_gone() => return Err(error),
-                Ok(Err(error)) => tracing::debug!(%error, "the auditor waits for a shard"),
-                Err(_) => tracing::debug!("the auditor is behind"),
+                Ok(Err(error)) => tracing::debug!(%error, "auditor is waiting for a shard"),
+                Err(_) => tracing::debug!("auditor is lagging"),
             }
             telemetry.following(&current);
             Ok::<_, SearchError>(current)
@@ -117,26 +117,26 @@ pub async fn run(distributed: Arc<Distributed>, stop: Shutdown) {
                 if error.is_gone() {
                     telemetry.gaps.increment(1);
                 }
-                tracing::debug!(%error, "the auditor begins anew");
+                tracing::debug!(%error, "auditor is restarting at the current binlog positions");
             }
         }
     }
 }
 
-/// How far all logs were read.
+/// The auditor's read positions in all binlogs.
 struct Following {
     logs: BTreeMap<ShardId, Position>,
-    /// Where each log is: a position means nothing on another server.
+    /// The server of each binlog: a position is meaningless on another server.
     servers: Vec<String>,
     auditor: Mutex<Auditor>,
-    /// When the last whole round ended.
+    /// When the last complete round ended.
     whole: Instant,
 }
 
 impl Following {
     async fn begin(distributed: &Distributed, shards: &[ShardId]) -> Result<Self, SearchError> {
         let mut logs = BTreeMap::new();
-        // First: a server that is left meanwhile is found to be another one.
+        // Record the servers first, so that a primary change from here on is detected.
         let servers = servers(distributed, shards);
         for shard in shards {
             logs.insert(*shard, end_of_log(&distributed.control, *shard).await?);
@@ -148,7 +148,7 @@ impl Following {
         self.logs.keys().eq(shards.iter()) && self.servers == servers(distributed, shards)
     }
 
-    /// Reads every log to its end.
+    /// Reads every binlog to its end.
     async fn round(&mut self, distributed: &Distributed) -> Result<(), SearchError> {
         let auditor = &self.auditor;
         let reading = self.logs.iter_mut();
@@ -168,13 +168,13 @@ impl Following {
                         anchor = ?violation.anchor,
                         branches = ?violation.branches,
                         rows = ?violation.rows,
-                        "a transaction is not whole: {}",
+                        "atomicity violation in a distributed transaction: {}",
                         violation.reason
                     );
                     distributed.findings.add(violation);
                 }
                 Verdict::Unread(reason) => {
-                    tracing::warn!(%xid, reason, "the rows of a transaction cannot be audited");
+                    tracing::warn!(%xid, reason, "cannot audit the rows of a distributed transaction");
                 }
                 Verdict::Agreed(_) | Verdict::Resolved | Verdict::Unseen => {}
             }
@@ -186,14 +186,14 @@ impl Following {
     }
 }
 
-/// The servers of these shards.
+/// The server addresses of `shards`.
 fn servers(distributed: &Distributed, shards: &[ShardId]) -> Vec<String> {
     let address = |shard: &ShardId| distributed.control.pools.address(*shard).unwrap_or_default();
     shards.iter().map(address).collect()
 }
 
-/// Reads one log from a position to its present end. The position goes with it, between
-/// transactions, so that a reading that breaks off goes on there.
+/// Reads one binlog from `position` to its current end. `position` advances only between
+/// transactions, so an interrupted read can resume there.
 async fn read(
     distributed: &Distributed,
     shard: ShardId,
@@ -217,7 +217,7 @@ async fn read(
         }
         match next {
             Some((file, offset)) => *position = Position { file: file.to_string(), offset },
-            // Events that the server makes up for a reader have no place.
+            // Artificial events, which the server generates for a reader, have no position.
             None if end > position.offset && !gatherer.is_open() => position.offset = end,
             None => {}
         }

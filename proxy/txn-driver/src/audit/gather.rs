@@ -1,5 +1,5 @@
-//! From a binlog's events to the local transactions that have to do with transactions over several
-//! shards. Rows of all others are passed over without being decoded.
+//! Groups binlog events into the local transactions that belong to distributed transactions. The
+//! rows of all other transactions are skipped without being decoded.
 
 use super::{Changes, Local, Note, ROWS_MAX};
 use shardline_binlog::{Body, ChangeKind, DecodeError, Event, Row, Rows, Value};
@@ -11,12 +11,12 @@ use shardline_txn::{
 use std::{fmt::Write as _, hash::Hash};
 use xxhash_rust::xxh3::Xxh3Default;
 
-/// Bytes of one local transaction that are kept until its end.
+/// Maximum bytes of row events buffered for one local transaction.
 const BYTES_MAX: usize = 64 << 20;
-/// Characters of a row that an alarm shows.
+/// Maximum characters of a row that an alarm shows.
 const TEXT_MAX: usize = 512;
 
-/// Gathers one local transaction after the other.
+/// Assembles local transactions from binlog events, one at a time.
 #[derive(Default)]
 pub(crate) struct Gatherer {
     open: Option<Open>,
@@ -36,7 +36,7 @@ impl Gatherer {
         self.open.is_some()
     }
 
-    /// Takes the next event as the decoder gave it. A local transaction, when this was its end.
+    /// Consumes the next decoded event. Returns the local transaction that it completes, if any.
     pub(crate) fn push(&mut self, event: Result<Event, DecodeError>) -> Option<Local> {
         let event = match event {
             Ok(event) => event,
@@ -76,7 +76,7 @@ impl Gatherer {
                 }
                 None
             }
-            // A server that died inside a transaction has not committed it.
+            // A transaction cut off by a server crash did not commit.
             Body::Format(_) | Body::Stop => {
                 self.open = None;
                 None
@@ -114,7 +114,7 @@ impl Open {
             if self.bytes > BYTES_MAX {
                 self.rows = Vec::new();
                 let limit = BYTES_MAX >> 20;
-                self.unread.get_or_insert(format!("a transaction of more than {limit} MiB"));
+                self.unread.get_or_insert(format!("the transaction is larger than {limit} MiB"));
             } else {
                 self.rows.push(rows);
             }
@@ -170,7 +170,7 @@ impl Changes {
     }
 }
 
-/// A row as an alarm shows it. Those of all transactions are written out, so that it has to be cheap.
+/// Formats a row for an alarm. Must be cheap: it runs for every audited transaction.
 fn shown(row: &Row) -> String {
     let mut text = String::with_capacity(TEXT_MAX);
     for value in row {
@@ -188,7 +188,7 @@ fn shown(row: &Row) -> String {
     text
 }
 
-/// Of a row of a table, by the bits of its values.
+/// Hashes a table name and the raw bits of a row's values.
 fn hash(table: &str, row: &Row) -> u128 {
     let mut hasher = Xxh3Default::new();
     table.hash(&mut hasher);
@@ -236,7 +236,7 @@ fn gtx(kind: ChangeKind, before: Option<&Row>, after: Option<&Row>) -> Option<No
 
 fn xid(row: &Row) -> Option<Xid> {
     let Some(Some(Value::Bytes(name))) = row.first() else { return None };
-    // Zeros at the end are not logged.
+    // The binlog omits trailing zero bytes.
     let mut full = [0; 16];
     full.get_mut(..name.len())?.copy_from_slice(name);
     Some(Xid::from_bytes(full))

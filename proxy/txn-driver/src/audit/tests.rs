@@ -1,4 +1,4 @@
-//! Made-up logs of an anchor 1 and branches 2 and 3.
+//! Auditor tests on synthetic binlogs of anchor 1 and branches 2 and 3.
 
 use super::*;
 use shardline_model::id::Incarnation;
@@ -16,7 +16,7 @@ fn changes(sum: i64) -> Changes {
     Changes { sum: i128::from(sum) as u128, rows, ..Changes::default() }
 }
 
-/// The auditor, past its first round.
+/// Returns an auditor that has completed its first round.
 fn auditor() -> Auditor {
     let mut auditor = Auditor::default();
     assert!(auditor.round_ends().is_empty());
@@ -39,7 +39,7 @@ fn removed(counter: u64) -> Note {
     Note::Removed { xid: xid(counter) }
 }
 
-/// The verdicts of so many rounds.
+/// Runs `count` rounds and returns their verdicts.
 fn rounds(auditor: &mut Auditor, count: usize) -> Vec<Verdict> {
     (0..count).flat_map(|_| auditor.round_ends()).map(|(_, verdict)| verdict).collect()
 }
@@ -53,7 +53,7 @@ fn reason(verdicts: &[Verdict]) -> &str {
 #[test]
 fn a_committed_one_is_on_all_and_is_forgotten_without_changes() {
     let mut auditor = auditor();
-    // Logs are read one after the other, so the decision may be seen first.
+    // Binlogs are read independently, so the decision may be seen first.
     see(&mut auditor, ANCHOR, decided(1, Decision::Committed), 5);
     see(&mut auditor, ONE, prepared(1), -5);
     assert!(rounds(&mut auditor, 1).is_empty());
@@ -96,7 +96,7 @@ fn a_decision_without_a_branch_is_a_violation() {
     see(&mut auditor, ANCHOR, decided(1, Decision::Committed), 5);
     see(&mut auditor, ONE, prepared(1), -5);
     assert!(rounds(&mut auditor, 1).is_empty(), "the other log may not be so far");
-    assert!(reason(&rounds(&mut auditor, 1)).contains("never was"));
+    assert!(reason(&rounds(&mut auditor, 1)).contains("never prepared"));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn rows_of_an_altered_table_are_not_compared() {
     };
     for (number, shape, expected) in [
         (1, 7, Verdict::Agreed(Decision::Aborted)),
-        (2, 8, Verdict::Unread("d.t was altered before it was undone".into())),
+        (2, 8, Verdict::Unread("d.t was altered before the transaction was undone".into())),
     ] {
         seen(&mut auditor, prepared(number), -5, 7);
         see(&mut auditor, ANCHOR, decided(number, Decision::Aborted), 0);

@@ -1,9 +1,8 @@
-//! The board: a small table on the cluster's first shard, by which proxies tell each other of the
-//! transactions over several shards that have been waiting for long. Nothing is written or read while
-//! there are none.
+//! The lock wait board: a small table on the cluster's first shard, in which proxies publish their
+//! long-waiting multi-shard transactions. It is neither read nor written while there are none.
 //!
-//! Ages are put on it as that server's time less the age that the proxy knows, so that all who read it
-//! agree who is the youngest; a clock that is wrong changes who is chosen, and nothing else.
+//! A start time is stored as that server's time minus the age that the proxy measured, so all
+//! readers agree on the youngest transaction. A wrong clock affects only the choice of victim.
 
 use super::{Name, Victim, Waiting};
 use crate::{
@@ -15,27 +14,27 @@ use shardline_backend::TextResult;
 use shardline_model::id::{Incarnation, ShardId};
 use std::{collections::BTreeSet, fmt::Write as _};
 
-/// What one entry's connections may take as text; a transaction on more shards is not told of.
+/// Maximum bytes of an entry's connection list; a larger entry is not published.
 const PLACES_BYTES_MAX: usize = 4_096;
-/// Entries that are read at once.
+/// Maximum entries read at once.
 const ENTRIES_MAX: usize = 1_024;
-/// Microseconds since 1970 on the board's server.
+/// Microseconds since the Unix epoch on the board's server.
 const NOW_US: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
-/// An entry that its proxy has not renewed for so long is of a proxy that has stopped.
+/// An entry that was not renewed for this long belongs to a stopped proxy and is ignored.
 const STALE_US: u64 = 2_000_000;
-/// Such entries are deleted after this.
+/// An entry that was not renewed for this long is deleted.
 const REMOVED_US: u64 = 60_000_000;
 
-/// What the board says.
+/// The contents of the board.
 #[derive(Debug, Default)]
 pub(super) struct Entries {
-    /// Of all proxies.
+    /// The waiting transactions of all proxies.
     pub(super) waiting: Vec<Waiting>,
-    /// Those that somebody has chosen.
+    /// The transactions that were chosen as deadlock victims.
     pub(super) victims: Vec<Victim>,
 }
 
-/// The board, from one proxy.
+/// One proxy's access to the board.
 pub(super) struct Board<'a> {
     pub(super) control: &'a Control,
     pub(super) shard: ShardId,
@@ -43,7 +42,7 @@ pub(super) struct Board<'a> {
 }
 
 impl Board<'_> {
-    /// Puts the proxy's own transactions on it, or renews them, and reads all.
+    /// Publishes or renews this proxy's waiting transactions, and reads all entries.
     pub(super) async fn exchange(
         &self,
         own: &[(SpreadView, u64)],
@@ -71,7 +70,7 @@ impl Board<'_> {
         Ok(entries(&read))
     }
 
-    /// Takes all of these off.
+    /// Removes the entries in `told` from the board.
     pub(super) async fn withdraw(&self, told: &mut BTreeSet<u64>) -> Result<(), ControlError> {
         let numbers: Vec<u64> = told.iter().copied().collect();
         self.control.query(self.shard, &self.take_off(&numbers)).await?;
@@ -79,7 +78,7 @@ impl Board<'_> {
         Ok(())
     }
 
-    /// Has the victim's own proxy end it.
+    /// Marks a victim, so that its own proxy rolls it back.
     pub(super) async fn choose(&self, victim: Victim) -> Result<(), ControlError> {
         let Victim { name, wait } = victim;
         let sql = format!(
@@ -99,7 +98,7 @@ impl Board<'_> {
             // Writing to a String cannot fail.
             let _ = write!(sql, "{comma}({}, {entry}, {NOW_US}, 0)", self.incarnation.0);
         }
-        // The first assignment sees the wait that was there before.
+        // The first assignment still sees the old value of `wait`.
         sql + " ON DUPLICATE KEY UPDATE victim = IF(wait = VALUES(wait), victim, 0), \
                wait = VALUES(wait), places = VALUES(places), seen_us = VALUES(seen_us)"
     }
@@ -115,7 +114,7 @@ impl Board<'_> {
     }
 }
 
-/// `number, wait, places, begun_us` of an entry; None when it is too large.
+/// Formats an entry's `number, wait, places, begun_us`; `None` if it is too large.
 fn entry(view: &SpreadView, wait: u64) -> Option<String> {
     let places: Vec<String> =
         view.places.iter().map(|place| format!("{}:{}", place.shard.0, place.thread)).collect();
@@ -132,7 +131,7 @@ fn read() -> String {
     )
 }
 
-/// Entries that cannot be read are left out: a newer Shardline may have written them.
+/// Parses the board. Skips malformed entries, which a newer Shardline may have written.
 fn entries(result: &TextResult) -> Entries {
     let mut entries = Entries::default();
     for row in &result.rows {

@@ -1,6 +1,6 @@
-//! What looks for deadlocks: asks the proxy's own sessions, the board, and the servers' views of lock
-//! waits, and carries out what [`super::Detector`] says. It sleeps while no transaction is on
-//! several shards, and asks nobody while none of them has been waiting for long.
+//! The deadlock detection task: samples this proxy's sessions, the board and the servers' lock wait
+//! views, and rolls back the victims that [`super::Detector`] picks. It sleeps while there is no
+//! multi-shard transaction, and queries no server until one has been waiting for a long time.
 
 use super::{
     Detector, Edge, Name, Victim, Waiting,
@@ -19,16 +19,16 @@ use shardline_base::Shutdown;
 use shardline_model::id::{Incarnation, ShardId};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Between two looks.
+/// Interval between samples.
 const PERIOD: Duration = Duration::from_millis(120);
-/// A statement that is answered sooner is not asked about.
+/// How long a statement must have waited before it is considered.
 const WAITED: Duration = Duration::from_millis(250);
-/// Own transactions that are asked about at once: those that have waited longest.
+/// Maximum number of this proxy's transactions per sample; the longest waits come first.
 const OWN_MAX: usize = 64;
-/// How long the board or a shard may take to answer; without it the look goes on.
+/// Timeout for the board or a shard; the sample then continues without it.
 const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
-/// Runs until told to stop.
+/// Runs deadlock detection until shutdown.
 pub async fn run(distributed: Arc<Distributed>, open: Arc<impl OpenTransactions>, stop: Shutdown) {
     let mut watch = Watch {
         distributed,
@@ -53,7 +53,7 @@ struct Watch<T> {
     distributed: Arc<Distributed>,
     open: Arc<T>,
     detector: Detector,
-    /// Own transactions that are on the board.
+    /// This proxy's transactions that are on the board.
     told: BTreeSet<u64>,
     deadlocks: Counter,
 }
@@ -73,7 +73,7 @@ impl<T: OpenTransactions> Watch<T> {
                 let withdrawn = board.withdraw(&mut self.told);
                 let withdrawn = tokio::time::timeout(ANSWER_LIMIT, withdrawn).await;
                 if !matches!(withdrawn, Ok(Ok(()))) {
-                    // It is not renewed, so it counts no more.
+                    // The entries expire, because they are not renewed.
                     self.told.clear();
                 }
             }
@@ -83,7 +83,7 @@ impl<T: OpenTransactions> Watch<T> {
         let entries = match tokio::time::timeout(ANSWER_LIMIT, exchange).await {
             Ok(Ok(entries)) => entries,
             Ok(Err(error)) => {
-                tracing::debug!(%error, "cannot tell other proxies of lock waits");
+                tracing::debug!(%error, "cannot share lock waits with other proxies");
                 only(&own, incarnation)
             }
             Err(_) => only(&own, incarnation),
@@ -91,7 +91,7 @@ impl<T: OpenTransactions> Watch<T> {
         for victim in entries.victims.iter().filter(|one| one.name.incarnation == incarnation) {
             self.end(*victim);
         }
-        // One asks the servers, so that their views are not kept from being renewed.
+        // Only one proxy queries the servers: frequent reads keep InnoDB's views from refreshing.
         let first = entries.waiting.iter().map(|one| one.name.incarnation).min();
         if first != Some(incarnation) || entries.waiting.len() < 2 {
             self.detector.forget();
@@ -102,12 +102,12 @@ impl<T: OpenTransactions> Watch<T> {
             if victim.name.incarnation == incarnation {
                 self.end(victim);
             } else if let Err(error) = board.choose(victim).await {
-                tracing::debug!(%error, "cannot have another proxy end a deadlock");
+                tracing::debug!(%error, "cannot notify another proxy of a deadlock victim");
             }
         }
     }
 
-    /// The proxy's own transactions that wait for long, with the numbers of their waits.
+    /// This proxy's long-waiting transactions, each with its wait number.
     fn own(&self) -> Vec<(SpreadView, u64)> {
         let mut own: Vec<_> = self
             .open
@@ -119,7 +119,7 @@ impl<T: OpenTransactions> Watch<T> {
                 Some((view, wait.number))
             })
             .collect();
-        // Waits are numbered by when they began.
+        // Waits are numbered in the order in which they began.
         own.sort_by_key(|(_, wait)| *wait);
         own.truncate(OWN_MAX);
         own
@@ -129,12 +129,15 @@ impl<T: OpenTransactions> Watch<T> {
         let Victim { name: Name { number, .. }, wait } = victim;
         if self.open.break_deadlock(number, wait) {
             self.deadlocks.increment(1);
-            tracing::info!(transaction = number, "ended by a deadlock over several shards");
+            tracing::info!(
+                transaction = number,
+                "rolling back the victim of a cross-shard deadlock"
+            );
         }
     }
 }
 
-/// What is known without the board.
+/// Builds entries from this proxy's transactions alone, when the board is unavailable.
 fn only(own: &[(SpreadView, u64)], incarnation: Incarnation) -> Entries {
     let waiting = own.iter().map(|(view, wait)| Waiting {
         name: Name { incarnation, number: view.number },
@@ -145,13 +148,13 @@ fn only(own: &[(SpreadView, u64)], incarnation: Incarnation) -> Entries {
     Entries { waiting: waiting.collect(), victims: Vec::new() }
 }
 
-/// The lock waits on these shards, as far as they answer.
+/// Reads the lock waits on `shards`, skipping any shard that does not respond.
 async fn edges(control: &Control, shards: &BTreeSet<ShardId>) -> Vec<Edge> {
     let asked = shards.iter().map(|shard| async move {
         match tokio::time::timeout(ANSWER_LIMIT, edges_on(control, *shard)).await {
             Ok(Ok(edges)) => edges,
             Ok(Err(error)) => {
-                tracing::debug!(%shard, %error, "cannot see who waits for locks");
+                tracing::debug!(%shard, %error, "cannot read lock waits");
                 Vec::new()
             }
             Err(_) => Vec::new(),

@@ -1,4 +1,4 @@
-//! The ways through a commit.
+//! Tests of each path through the coordinator.
 
 use super::*;
 use shardline_model::id::Incarnation;
@@ -49,7 +49,7 @@ impl Run {
         run
     }
 
-    /// One event and the commands that it must give, times aside.
+    /// Delivers an event and asserts the resulting commands, ignoring wake-ups.
     fn check(&mut self, event: Event, expected: &[Command]) {
         let mut commands = self.machine.step(self.now, event);
         commands.retain(|command| !matches!(command, Command::WakeAt(_)));
@@ -119,7 +119,7 @@ fn a_lost_prepare_is_fenced() {
     let abort = [Command::Rollback(ANCHOR), Command::Rollback(READER), Command::InsertAborted];
     run.check(Event::PrepareFailed(B2, BranchFate::Unknown), &abort);
     run.check(Event::Abort(AbortAnswer::Inserted), &SETTLE);
-    // The fence let it not commit any more; its own connection is still open.
+    // The fence kept the branch from committing, but its connection is still open.
     let late = Event::PrepareFailed(B3, BranchFate::Uncommitted);
     run.check(late, &[Command::Rollback(B3)]);
     run.settles(Why::Lost(B2));

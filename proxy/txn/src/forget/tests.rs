@@ -1,4 +1,4 @@
-//! Names, batches, their order, and the watermark.
+//! Tests of xid allocation, batching, deletion order and the watermark.
 
 use super::*;
 use smallvec::smallvec;
@@ -43,7 +43,7 @@ fn a_decision_above_the_watermark_waits_for_the_older_ones() {
     assert_eq!(again, [Command::WakeAt(now + BATCH_AGE)]);
     assert_eq!(ledger.sizes(), (1, 1));
     ledger.step(now, Event::Aborted(xids[0]));
-    // Its branches are gone, and not asked for again.
+    // The branches are already forgotten, so only the decision is deleted.
     let gone = ledger.step(now + BATCH_AGE, Event::Time);
     let below = xids[1].counter + 1;
     assert_eq!(gone, [Command::ForgetDecisions { anchor: ANCHOR, xids: vec![xids[1]], below }]);
@@ -115,7 +115,7 @@ fn a_shard_that_is_away_is_asked_once_in_a_while() {
     }
     let later = now + BATCH_AGE;
     let mut refused = Event::Branches(BRANCH, false);
-    // Each batch once: the first began with the fiftieth commit, the other has the rest.
+    // Each batch is tried once: the first began at the 50th commit, the second has the rest.
     assert!(matches!(&ledger.step(now, refused)[..], [Command::ForgetBranches { .. }]));
     refused = Event::Branches(BRANCH, false);
     assert_eq!(ledger.step(now, refused), [Command::WakeAt(later)]);

@@ -1,5 +1,5 @@
-//! Random histories of transactions, and snapshots taken at random times in them: what is judged
-//! whole shows every transaction on all shards or on none, and nothing undecided.
+//! Property tests with random transaction histories and snapshot times: accepted snapshots show
+//! every transaction on all its shards or on none, and show no in-doubt transaction.
 
 use super::*;
 use proptest::prelude::*;
@@ -10,18 +10,18 @@ const SHARDS: u32 = 4;
 /// The end of a history; all snapshots are opened before it.
 const END: u32 = 60;
 
-/// One transaction's moments.
+/// The timeline of one transaction.
 #[derive(Clone, Debug)]
 struct Life {
     anchor: ShardId,
-    /// When each branch commits, and when its rows are taken away again: by forgetting, or by
-    /// compensation together with its changes.
+    /// When each branch commits, and when its rows are deleted: by forgetting, or by compensation
+    /// together with its changes.
     branches: Vec<(ShardId, Range<u32>)>,
-    /// When the anchor commits it, and when the row there is forgotten; None when it aborts.
+    /// When the anchor commits, and when its row is forgotten; `None` if the transaction aborts.
     decided: Option<Range<u32>>,
 }
 
-/// When each shard was asked before, and its snapshot opened.
+/// For each shard, the time of the initial read and the time of its snapshot.
 type Times = BTreeMap<ShardId, (u32, u32)>;
 
 impl Life {
@@ -29,7 +29,7 @@ impl Life {
         self.branches.iter().find(|(branch, _)| *branch == shard).map(|(_, rows)| rows)
     }
 
-    /// Whether the shard's data at a time has its changes; None when it changes nothing there.
+    /// Whether the changes are visible on a shard at a time; `None` if it is not a participant.
     fn shows(&self, shard: ShardId, at: u32) -> Option<bool> {
         if shard == self.anchor {
             return Some(self.decided.as_ref().is_some_and(|decided| at >= decided.start));
@@ -72,7 +72,7 @@ fn life() -> impl Strategy<Value = Life> {
         })
 }
 
-/// Some shards, asked before one time and opened after it.
+/// Picks some shards, all first read before a common time and snapshotted after it.
 fn times() -> impl Strategy<Value = Times> {
     let of_shard = (any::<bool>(), 0..10_u32, 0..25_u32);
     (10..END - 25, prop::collection::vec(of_shard, SHARDS as usize)).prop_map(|(middle, shards)| {
@@ -103,10 +103,10 @@ fn shown(lives: &[Life], shard: ShardId, at: u32) -> Shown {
     shown
 }
 
-/// Whether the snapshots are taken for good.
+/// Whether the snapshots pass validation.
 fn accepted(lives: &[Life], before: &Picture, snapshots: &Picture) -> bool {
     let judgement = judge(before, snapshots, &BTreeSet::new(), &BTreeSet::new());
-    // Anchors are asked when all is open.
+    // Anchors are queried after all snapshots are open.
     let committed = |(xid, _): &(Xid, ShardId)| {
         let life = &lives[xid.counter as usize - 1];
         life.decided.as_ref().is_some_and(|decided| decided.start <= END)
@@ -114,7 +114,7 @@ fn accepted(lives: &[Life], before: &Picture, snapshots: &Picture) -> bool {
     !judgement.torn && judgement.ask.iter().all(committed)
 }
 
-/// The first transaction that is seen in part, or seen and never committed.
+/// Finds a transaction that is partially visible, or visible but never committed.
 fn violation<'a>(lives: &'a [Life], times: &Times) -> Option<&'a Life> {
     lives.iter().find(|life| {
         let seen = times.iter().filter_map(|(shard, (_, at))| life.shows(*shard, *at));
@@ -147,8 +147,8 @@ proptest! {
     }
 }
 
-/// A branch that was forgotten before its shard's snapshot, on shard 1, while shard 2's snapshot is
-/// from before the decision: only the marks tell.
+/// The branch on shard 1 is forgotten before that shard's snapshot, while shard 2's snapshot
+/// predates the decision. Only the marks reveal this.
 #[test]
 fn without_marks_a_forgotten_transaction_would_be_seen_in_part() {
     let (anchor, branch) = (ShardId(2), ShardId(1));

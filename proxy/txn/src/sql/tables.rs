@@ -1,28 +1,28 @@
 //! The `_shardline` tables of each shard, by version.
 
-/// The version of the tables that this program needs.
+/// The version of the tables that this build requires.
 pub const SCHEMA_VERSION: u32 = 2;
 
-/// Reads the version of the tables; no row, or error 1146 or 1049, means none.
+/// Reads the version of the tables. No row, or error 1146 or 1049, means that there are none.
 pub const READ_VERSION: &str =
     "SELECT MAX(version) FROM _shardline.schema_version HAVING MAX(version) IS NOT NULL";
 
-/// Makes the tables of a version from those of the version before. Each statement may be
-/// repeated, so a set-up that was interrupted is just run again. DDL commits by itself.
+/// The statements that create each version of the tables from the previous one. Each is idempotent,
+/// so an interrupted setup is simply rerun. DDL commits implicitly.
 ///
-/// - Keys are `BINARY(16)`: compared by bytes, one column for `IN` lists and ranges, and the
-///   rows of one incarnation or one lock space are one range of the primary key.
-/// - `gtx`, `branch`: `participants` are the branches' shard ids, 4 bytes each, big-endian.
-/// - `gtx.confirmed` is raised before a COMMITTED row that somebody else wrote is believed:
-///   that COMMIT waits for the replica, so what it stands on is durable too.
-/// - `branch.locks` repeats its `rlock` keys, so that forgetting deletes by primary key and
-///   `rlock` needs no second index, which each prepare would pay for.
-/// - `branch.anchor_thread` is whom to kill when the decision hangs uncommitted.
-/// - The index by age is for the scan. Times are each server's own and only say when to look.
-/// - `incarnation` has a row before its account is used, and `dead` is set before the account is locked
-///   and its connections are killed: see `distributed::fence`.
-/// - `lock_wait` is used on the cluster's first shard: what proxies tell each other of waits that may
-///   be deadlocks. `places` is text, `shard:connection,...`.
+/// - Keys are `BINARY(16)`: they compare bytewise, need one column for `IN` lists and ranges, and
+///   keep the rows of one incarnation or lock space in one primary key range.
+/// - `participants` in `gtx` and `branch` holds the branches' shard ids, 4 big-endian bytes each.
+/// - `gtx.confirmed` is incremented before trusting a COMMITTED row that another connection wrote:
+///   that commit waits for a replica, so everything before it is durable too.
+/// - `branch.locks` repeats the branch's `rlock` keys, so that forgetting deletes by primary key
+///   and `rlock` needs no secondary index, which would slow every prepare.
+/// - `branch.anchor_thread` is the connection to kill if the decision hangs uncommitted.
+/// - `by_age` serves the scan. Times are local to each server and only determine when to scan.
+/// - `incarnation` has a row before the account is used. Fencing sets `dead` before it locks the
+///   account and kills its connections.
+/// - `lock_wait` is used on the cluster's first shard, where proxies publish waits that may be
+///   deadlocks. `places` is text: `shard:connection,...`.
 pub const SETUP: [&[&str]; SCHEMA_VERSION as usize] = [FIRST_TABLES, LOCK_WAITS];
 
 const FIRST_TABLES: &[&str] = &[

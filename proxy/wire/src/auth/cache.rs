@@ -1,5 +1,5 @@
-//! The cache of `caching_sha2_password`: proofs of passwords that were checked in full, so that the
-//! next login of the same user costs two hashes.
+//! The fast authentication cache of `caching_sha2_password`. It stores password digests after full
+//! authentication, so that the user's next login costs only 2 hashes.
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use quick_cache::sync::Cache;
 
 use super::verifier::Sha2Verifier;
 
-/// Users whose proofs are kept at most.
+/// Maximum number of cached users.
 pub const ENTRIES_MAX: usize = 4096;
 
 #[derive(Clone)]
 struct Entry {
-    /// The verifier that the password was checked against: a new password makes the entry useless.
+    /// Fingerprint of the verifier used for the check. A password change invalidates the entry.
     verifier: [u8; 32],
     proof: [u8; 32],
 }
 
-/// Proofs by user name; bounded, shared by all connections.
+/// A bounded cache of password digests by user name, shared by all connections.
 pub struct Sha2Cache {
     entries: Cache<Arc<str>, Entry>,
 }
@@ -35,24 +35,24 @@ impl Default for Sha2Cache {
 }
 
 impl Sha2Cache {
-    /// An empty cache.
+    /// Creates an empty cache.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The proof of a user's password, if it was checked against this very verifier.
+    /// Returns the user's cached digest, if the password was checked against this same verifier.
     pub fn get(&self, user: &str, verifier: &Sha2Verifier) -> Option<[u8; 32]> {
         let entry = self.entries.get(user)?;
         (entry.verifier == verifier.fingerprint()).then_some(entry.proof)
     }
 
-    /// Keeps the proof of a password that was checked in full.
+    /// Caches a password digest after full authentication.
     pub fn insert(&self, user: &str, verifier: &Sha2Verifier, proof: [u8; 32]) {
         let entry = Entry { verifier: verifier.fingerprint(), proof };
         self.entries.insert(Arc::from(user), entry);
     }
 
-    /// Forgets everything, as FLUSH PRIVILEGES does.
+    /// Empties the cache, as FLUSH PRIVILEGES does.
     pub fn clear(&self) {
         self.entries.clear();
     }

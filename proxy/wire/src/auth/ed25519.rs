@@ -1,16 +1,16 @@
-//! MariaDB's `client_ed25519`: the password is the secret of a key pair, and the client signs a challenge with it.
+//! MariaDB's `client_ed25519` plugin: the client signs a nonce with its password as the secret key.
 
 use aws_lc_rs::digest;
 use aws_lc_rs::signature::{ED25519, UnparsedPublicKey};
 use curve25519_dalek::EdwardsPoint;
 
-/// The plugin's name on the wire.
+/// The plugin name used in the handshake.
 pub const PLUGIN: &str = "client_ed25519";
 
-/// A challenge.
+/// The random challenge that the client signs.
 pub type Nonce = [u8; 32];
 
-/// The public key of a password. Unlike other secrets of the scheme it may have any length.
+/// Derives the public key from a password, which may have any length, unlike an Ed25519 secret.
 pub fn public_key(password: &[u8]) -> [u8; 32] {
     let hash = digest::digest(&digest::SHA512, password);
     let mut secret = [0; 32];
@@ -18,7 +18,7 @@ pub fn public_key(password: &[u8]) -> [u8; 32] {
     EdwardsPoint::mul_base_clamped(secret).compress().to_bytes()
 }
 
-/// Whether a client has signed this challenge with the password behind a key.
+/// Verifies the client's signature of `nonce` against the public key.
 pub fn check(signature: &[u8], nonce: &Nonce, key: &[u8; 32]) -> bool {
     UnparsedPublicKey::new(&ED25519, key).verify(nonce, signature).is_ok()
 }
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn keys_are_the_servers() {
-        // SELECT ed25519_password('secret'), which is base64 without its end.
+        // The result of SELECT ed25519_password('secret'), which is unpadded base64.
         let key = public_key(b"secret");
         let hex: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, "648814444520e4f56043a2ec9215e63be7992d2d270bc6dee873e36164786096");

@@ -1,5 +1,5 @@
-//! RSA-OAEP of `caching_sha2_password`'s full exchange without TLS: the password travels encrypted
-//! by the server's public key. The cryptography is aws-lc-rs'.
+//! RSA-OAEP for `caching_sha2_password` full authentication without TLS: the client encrypts the
+//! password with the server's public key. Implemented with aws-lc-rs.
 
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::rsa::{
@@ -12,14 +12,14 @@ use thiserror::Error;
 
 use super::scramble::{Scramble, mix};
 
-/// Why a key or a message of the exchange cannot be used.
+/// An error in the RSA password exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RsaError {
-    /// No key pair could be made.
-    #[error("cannot make an RSA key pair")]
+    /// Key generation failed.
+    #[error("cannot generate an RSA key pair")]
     Generate,
-    /// The server's public key cannot be read.
-    #[error("the server's public key is not RSA in PEM")]
+    /// The server's public key cannot be parsed.
+    #[error("the server's public key is not a PEM-encoded RSA key")]
     PublicKey,
     /// The password is too long for the key.
     #[error("cannot encrypt the password")]
@@ -29,7 +29,7 @@ pub enum RsaError {
     Decrypt,
 }
 
-/// A server's key pair.
+/// The server's RSA key pair.
 pub struct RsaKey {
     private: OaepPrivateDecryptingKey,
     public_pem: Vec<u8>,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for RsaKey {
 }
 
 impl RsaKey {
-    /// Makes a key pair of 2048 bits. Takes up to a second: once, at start.
+    /// Generates a 2048-bit key pair. Takes up to 1 s, so call it once at startup.
     pub fn generate() -> Result<Self, RsaError> {
         let key =
             PrivateDecryptingKey::generate(KeySize::Rsa2048).map_err(|_| RsaError::Generate)?;
@@ -53,12 +53,12 @@ impl RsaKey {
         Ok(Self { private, public_pem })
     }
 
-    /// The public key in PEM, as it is sent to clients that ask.
+    /// Returns the public key in PEM format, as sent to clients that request it.
     pub fn public_pem(&self) -> &[u8] {
         &self.public_pem
     }
 
-    /// The password in a client's message. The trailing NUL is taken off.
+    /// Decrypts a client's password and removes the trailing NUL.
     pub fn decrypt(&self, message: &[u8], scramble: &Scramble) -> Result<Vec<u8>, RsaError> {
         let mut room = vec![0; self.private.min_output_size()];
         let text = self
@@ -73,7 +73,7 @@ impl RsaKey {
     }
 }
 
-/// A client's message for the server whose public key is `pem`.
+/// Encrypts a password for the server whose public key is `pem`.
 pub fn encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<Vec<u8>, RsaError> {
     let der = SubjectPublicKeyInfoDer::from_pem_slice(pem).map_err(|_| RsaError::PublicKey)?;
     let key = PublicEncryptingKey::from_der(&der).map_err(|_| RsaError::PublicKey)?;

@@ -1,25 +1,25 @@
-//! Challenges and the answers that clients compute from a password and a challenge.
+//! Authentication challenges (scrambles) and the responses that clients compute from a password.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Algorithm, Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
 
-/// A challenge: 20 random printable bytes, sent once.
+/// A single-use challenge of 20 random printable bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scramble(pub [u8; 20]);
 
-/// The system's random generator failed.
+/// The system's random number generator failed.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the system gives no random bytes")]
+#[error("the system random number generator failed")]
 pub struct RandomError;
 
 impl Scramble {
-    /// A new random challenge, without NUL and `$`, which some clients stop at.
+    /// Generates a random challenge without NUL or `$`, which some clients treat as terminators.
     pub fn random() -> Result<Self, RandomError> {
         Ok(Self(printable()?))
     }
 }
 
-/// Random printable bytes without `$`.
+/// Generates random printable bytes other than `$`.
 pub(crate) fn printable<const N: usize>() -> Result<[u8; N], RandomError> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| RandomError)?;
@@ -52,12 +52,12 @@ fn xor<const N: usize>(mut left: [u8; N], right: [u8; N]) -> [u8; N] {
     left
 }
 
-/// `SHA1(SHA1(password))`, what a server keeps for `mysql_native_password`.
+/// Computes `SHA1(SHA1(password))`, which a server stores for `mysql_native_password`.
 pub fn native_verifier(password: &[u8]) -> [u8; 20] {
     sha1(&[&sha1(&[password])])
 }
 
-/// A client's answer for `mysql_native_password`: empty for an empty password.
+/// Computes the auth response for `mysql_native_password`; empty for an empty password.
 pub fn native_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     if password.is_empty() {
         return Vec::new();
@@ -66,19 +66,19 @@ pub fn native_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     xor(stage1, sha1(&[&scramble.0, &sha1(&[&stage1])])).to_vec()
 }
 
-/// Whether `answer` proves the password behind `verifier`. Takes the same time either way.
+/// Verifies a `mysql_native_password` auth response against `verifier`, in constant time.
 pub fn check_native(answer: &[u8], scramble: &Scramble, verifier: &[u8; 20]) -> bool {
     let Ok(answer) = <[u8; 20]>::try_from(answer) else { return false };
     let stage1 = xor(answer, sha1(&[&scramble.0, verifier]));
     verify_slices_are_equal(&sha1(&[&stage1]), verifier).is_ok()
 }
 
-/// `SHA256(SHA256(password))`, what a server caches for `caching_sha2_password`.
+/// Computes `SHA256(SHA256(password))`, which a server caches for `caching_sha2_password`.
 pub fn sha2_proof(password: &[u8]) -> [u8; 32] {
     sha256(&[&sha256(&[password])])
 }
 
-/// A client's answer for the fast path of `caching_sha2_password`: empty for an empty password.
+/// Computes the fast-path auth response for `caching_sha2_password`; empty for an empty password.
 pub fn sha2_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     if password.is_empty() {
         return Vec::new();
@@ -87,15 +87,14 @@ pub fn sha2_answer(password: &[u8], scramble: &Scramble) -> Vec<u8> {
     xor(stage1, sha256(&[&sha256(&[&stage1]), &scramble.0])).to_vec()
 }
 
-/// Whether `answer` proves the password behind the cached `proof`. Takes the same time either way.
+/// Verifies a `caching_sha2_password` auth response against the cached digest, in constant time.
 pub fn check_sha2(answer: &[u8], scramble: &Scramble, proof: &[u8; 32]) -> bool {
     let Ok(answer) = <[u8; 32]>::try_from(answer) else { return false };
     let stage1 = xor(answer, sha256(&[proof, &scramble.0]));
     verify_slices_are_equal(&sha256(&[&stage1]), proof).is_ok()
 }
 
-/// The password as it is encrypted by RSA: ended by NUL and mixed with the challenge; also undoes
-/// the mixing.
+/// XORs the NUL-terminated password with the scramble, before RSA encryption or after decryption.
 pub(crate) fn mix(text: &mut [u8], scramble: &Scramble) {
     text.iter_mut().zip(scramble.0.iter().cycle()).for_each(|(byte, salt)| *byte ^= salt);
 }

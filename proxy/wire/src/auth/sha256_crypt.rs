@@ -1,16 +1,16 @@
 //! SHA-256-crypt, as MySQL uses it for `caching_sha2_password`.
 //!
-//! Source: Ulrich Drepper, "Unix crypt using SHA-256 and SHA-512". MySQL differs in one way: its salt has
-//! 20 bytes where the paper cuts at 16.
+//! Source: Ulrich Drepper, "Unix crypt using SHA-256 and SHA-512". MySQL differs in one way: its
+//! salt has 20 bytes, while the specification truncates it to 16.
 
 use super::scramble::sha256;
 
-/// Rounds of MySQL's default, written `005` (thousands) in its verifiers.
+/// MySQL's default number of rounds, written as `005` (thousands) in its password hashes.
 pub const ROUNDS: u32 = 5000;
 
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
-/// Positions of the hash's bytes in the order that they are written, three for each four letters.
+/// The order in which digest bytes are encoded, 3 bytes per 4 characters.
 const ORDER: [[usize; 3]; 10] = [
     [0, 10, 20],
     [21, 1, 11],
@@ -24,7 +24,7 @@ const ORDER: [[usize; 3]; 10] = [
     [9, 19, 29],
 ];
 
-/// The 43 letters of the hash of `password` with `salt`. Takes about a millisecond.
+/// Computes the 43-character hash of `password` with `salt`. Takes about 1 ms.
 pub fn hash(password: &[u8], salt: &[u8], rounds: u32) -> [u8; 43] {
     letters(&digest(password, salt, rounds))
 }

@@ -1,4 +1,4 @@
-//! What a server keeps to check a password: never the password itself.
+//! Password verifiers: the hashes that a server stores instead of the password.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use thiserror::Error;
@@ -6,31 +6,31 @@ use thiserror::Error;
 use super::scramble::{self, RandomError};
 use super::sha256_crypt::{self, ROUNDS};
 
-/// Longest password that is checked, in bytes (MySQL's own limit).
+/// Maximum password length in bytes (MySQL's own limit).
 pub const PASSWORD_MAX: usize = 256;
 
 const SALT_LENGTH: usize = 20;
 const HASH_LENGTH: usize = 43;
 const PREFIX: &[u8; 7] = b"$A$005$";
 
-/// Why a kept verifier cannot be used.
+/// Why a stored verifier is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum VerifierError {
-    /// A native verifier has 20 bytes.
-    #[error("the native verifier has {length} bytes instead of 20")]
+    /// A `mysql_native_password` verifier is not 20 bytes long.
+    #[error("the mysql_native_password hash has {length} bytes instead of 20")]
     NativeLength {
-        /// Bytes found.
+        /// The actual length in bytes.
         length: usize,
     },
-    /// A SHA-2 verifier looks like `$A$005$`, 20 bytes of salt and 43 letters.
-    #[error("the SHA-2 verifier is not of the form $A$005$...")]
+    /// A SHA-2 verifier is not `$A$005$` followed by a 20-byte salt and a 43-character hash.
+    #[error("the caching_sha2_password hash is not of the form $A$005$...")]
     Sha2Form,
     /// The password is longer than the protocol allows.
-    #[error("the password has more than {PASSWORD_MAX} bytes")]
+    #[error("the password is longer than {PASSWORD_MAX} bytes")]
     PasswordTooLong,
 }
 
-/// A salted verifier for the full exchange of `caching_sha2_password`.
+/// A salted password hash for `caching_sha2_password` full authentication.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Sha2Verifier {
     salt: [u8; SALT_LENGTH],
@@ -44,13 +44,13 @@ impl std::fmt::Debug for Sha2Verifier {
 }
 
 impl Sha2Verifier {
-    /// A verifier of `password` with a new salt. Takes about a millisecond.
+    /// Hashes `password` with a new random salt. Takes about 1 ms.
     pub fn of_password(password: &[u8]) -> Result<Self, RandomError> {
         let salt = scramble::printable()?;
         Ok(Self { salt, hash: sha256_crypt::hash(password, &salt, ROUNDS) })
     }
 
-    /// Reads the text form.
+    /// Parses the `$A$005$...` text form.
     pub fn parse(text: &[u8]) -> Result<Self, VerifierError> {
         let rest = text.strip_prefix(PREFIX).ok_or(VerifierError::Sha2Form)?;
         let (salt, rest) =
@@ -59,20 +59,20 @@ impl Sha2Verifier {
         Ok(Self { salt: *salt, hash })
     }
 
-    /// The text form, as MySQL writes it in `mysql.user`.
+    /// Returns the text form, as MySQL stores it in `mysql.user`.
     pub fn text(&self) -> Vec<u8> {
         [&PREFIX[..], &self.salt, &self.hash].concat()
     }
 
-    /// Whether `password` is the one. Takes about a millisecond, the same either way.
+    /// Whether `password` is correct. Takes about 1 ms, whether or not it matches.
     pub fn check(&self, password: &[u8]) -> bool {
-        // The cost grows with the length: a password that cannot be right is not hashed whole.
+        // Hashing cost grows with length, so truncate a password that is too long to be valid.
         let start = &password[..password.len().min(PASSWORD_MAX)];
         let found = sha256_crypt::hash(start, &self.salt, ROUNDS);
         verify_slices_are_equal(&found, &self.hash).is_ok() && password.len() <= PASSWORD_MAX
     }
 
-    /// A short name of this verifier, which changes with the password.
+    /// Returns a digest that identifies this verifier and changes with the password.
     pub(crate) fn fingerprint(&self) -> [u8; 32] {
         scramble::sha256(&[&self.salt, &self.hash])
     }
@@ -87,12 +87,12 @@ pub enum Verifiers {
     Password {
         /// `SHA1(SHA1(password))`.
         native: [u8; 20],
-        /// Salted, for `caching_sha2_password`.
+        /// The salted hash for `caching_sha2_password`.
         sha2: Sha2Verifier,
     },
-    /// The account logs in by `client_ed25519` alone.
+    /// The account authenticates only with `client_ed25519`.
     Ed25519 {
-        /// The public key of its password.
+        /// The public key derived from the password.
         key: [u8; 32],
     },
 }
@@ -108,7 +108,7 @@ impl std::fmt::Debug for Verifiers {
 }
 
 impl Verifiers {
-    /// The verifiers of a password, with a new salt. Takes about a millisecond.
+    /// Computes the verifiers of a password with a new salt. Takes about 1 ms.
     pub fn of_password(password: &[u8]) -> Result<Self, RandomError> {
         if password.is_empty() {
             return Ok(Self::Empty);
@@ -117,7 +117,7 @@ impl Verifiers {
         Ok(Self::Password { native, sha2: Sha2Verifier::of_password(password)? })
     }
 
-    /// From their kept forms; both are empty for an empty password.
+    /// Parses the stored forms. Both are empty for an empty password.
     pub fn parse(native: &[u8], sha2: &[u8]) -> Result<Self, VerifierError> {
         if native.is_empty() && sha2.is_empty() {
             return Ok(Self::Empty);
@@ -128,7 +128,7 @@ impl Verifiers {
         Ok(Self::Password { native, sha2: Sha2Verifier::parse(sha2)? })
     }
 
-    /// Verifiers of a random password that nobody knows, to stand in for unknown users.
+    /// Creates verifiers for a random, discarded password, to check unknown users against.
     pub fn decoy() -> Result<Self, RandomError> {
         Self::of_password(&scramble::printable::<32>()?)
     }

@@ -1,4 +1,4 @@
-//! COM_CHANGE_USER: a login on a connection that is logged in already.
+//! COM_CHANGE_USER, which reauthenticates an established connection.
 
 use bytes::{BufMut, BytesMut};
 
@@ -12,13 +12,13 @@ use crate::cursor::{DecodeError, Reader};
 pub struct ChangeUser {
     /// User name.
     pub user: Vec<u8>,
-    /// The plugin's answer to the challenge of the greeting.
+    /// The auth response to the scramble of the initial handshake.
     pub auth: Vec<u8>,
-    /// Database to go on with.
+    /// The new default database, if any.
     pub database: Option<Vec<u8>>,
-    /// The client's collation; `None` leaves the server's default.
+    /// The client's collation id; `None` keeps the server's default.
     pub charset: Option<u16>,
-    /// The plugin that `auth` is of.
+    /// The authentication plugin that computed `auth`.
     pub plugin: Option<Vec<u8>>,
     /// Connection attributes.
     pub attributes: Attributes,

@@ -1,4 +1,4 @@
-//! The client's side of a login as a state machine: packets in, steps out.
+//! The client side of the connection phase, as a state machine that turns packets into steps.
 
 use super::{
     exchange::{self, AuthSwitch},
@@ -18,30 +18,30 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
-/// How a client logs in.
+/// The credentials and connection settings of a client.
 #[derive(Clone)]
 pub struct Credentials {
     /// User name.
     pub user: String,
     /// Password; empty for none.
     pub password: String,
-    /// Database to start with.
+    /// The initial default database, if any.
     pub database: Option<String>,
-    /// Capabilities that are wanted; those that the server lacks are left out. SSL and
-    /// CONNECT_WITH_DB follow from the other options.
+    /// The requested capabilities. Those that the server lacks are dropped. SSL and CONNECT_WITH_DB
+    /// are derived from the other fields.
     pub capabilities: Capabilities,
-    /// Collation number.
+    /// The connection's collation id.
     pub charset: u8,
-    /// Largest payload that this side takes, in bytes.
+    /// Maximum payload size that the client accepts, in bytes.
     pub max_packet: u32,
     /// Connection attributes.
     pub attributes: Attributes,
-    /// Whether to use TLS; if so, a server without it is refused.
+    /// Whether to require TLS.
     pub tls: bool,
-    /// The connection is a Unix socket.
+    /// Whether the connection is a Unix socket.
     pub local: bool,
-    /// Whether to take a public key from the server over an open connection. Someone in the middle could
-    /// put in a key of their own and read the password.
+    /// Whether to request the server's RSA public key over an unencrypted connection. A
+    /// man-in-the-middle could substitute another key and read the password.
     pub ask_public_key: bool,
 }
 
@@ -54,50 +54,52 @@ impl std::fmt::Debug for Credentials {
 /// Why a login failed.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// The server says no.
-    #[error("the server refuses the connection: {0}")]
+    /// The server sent an ERR packet.
+    #[error("the server rejected the connection: {0}")]
     Refused(ErrPacket),
-    /// A packet of the server makes no sense.
-    #[error("cannot read the server's handshake")]
+    /// The server sent a malformed packet.
+    #[error("malformed handshake packet from the server")]
     Malformed(#[from] DecodeError),
-    /// The server does not speak the protocol of 4.1.
-    #[error("the server {version} is too old")]
+    /// The server does not support the 4.1 protocol.
+    #[error("server version {version} is too old")]
     TooOld {
         /// The server's version.
         version: String,
     },
-    /// TLS is wanted and the server does not offer it.
-    #[error("the server offers no TLS; configure it there or connect without")]
+    /// TLS is required but the server does not offer it.
+    #[error("the server does not offer TLS; enable TLS on the server or connect without it")]
     NoTls,
-    /// The server wants a plugin that this crate does not know.
+    /// The server requires an unsupported authentication plugin.
     #[error(
-        "the server wants the authentication plugin {name:?}; use mysql_native_password or caching_sha2_password for this account"
+        "the server requires the unsupported authentication plugin {name:?}; use \
+         mysql_native_password or caching_sha2_password for this account"
     )]
     Plugin {
         /// Name of the plugin.
         name: String,
     },
-    /// The server wants the password, and the connection is neither TLS nor a Unix socket.
+    /// The server needs the password, but the connection is neither TLS nor a Unix socket.
     #[error(
-        "the server wants the password over an open connection; use TLS, or allow to ask for its public key"
+        "caching_sha2_password requires a secure connection; use TLS, or allow retrieval of the \
+         server's public key"
     )]
     Exposed,
     /// The server's public key cannot be used.
     #[error("cannot encrypt the password for the server")]
     PublicKey(#[source] RsaError),
-    /// A packet came that is not due.
-    #[error("the server sent a packet that is not due")]
+    /// A packet arrived that is not valid in the current state.
+    #[error("the server sent an unexpected packet during the handshake")]
     Unexpected,
 }
 
-/// What the driver has to do next.
+/// The next action for the caller of the client handshake.
 #[derive(Debug)]
 pub enum ClientStep {
     /// Send the payload, start TLS, then call `in_tls`.
     StartTls(Bytes),
-    /// Send the payload, then hand in the answer.
+    /// Send the payload, then pass the server's response to `receive`.
     Send(Bytes),
-    /// Hand in the next packet.
+    /// Pass the next packet to `receive`.
     Wait,
     /// The login is complete.
     Done(OkPacket),
@@ -112,7 +114,7 @@ enum State {
     Done,
 }
 
-/// A login as the client sees it. See the module's text.
+/// The client-side handshake state machine. It does no I/O.
 #[derive(Debug)]
 pub struct ClientHandshake {
     state: State,
@@ -124,7 +126,7 @@ pub struct ClientHandshake {
 }
 
 impl ClientHandshake {
-    /// A login that waits for the greeting.
+    /// Creates a state machine that expects the initial handshake packet.
     pub fn new(credentials: Credentials) -> Self {
         Self {
             state: State::Greeting,
@@ -136,17 +138,17 @@ impl ClientHandshake {
         }
     }
 
-    /// The greeting, once it came.
+    /// Returns the initial handshake packet, once received.
     pub fn greeting(&self) -> Option<&Greeting> {
         self.greeting.as_ref()
     }
 
-    /// The capabilities of both sides, once the greeting came.
+    /// Returns the negotiated capabilities, once the initial handshake packet has been received.
     pub fn capabilities(&self) -> Capabilities {
         self.capabilities
     }
 
-    /// Takes a packet of the server.
+    /// Processes a packet from the server.
     pub fn receive(&mut self, payload: &[u8]) -> Result<ClientStep, ClientError> {
         if payload.first() == Some(&response::ERR) {
             self.state = State::Done;
@@ -188,7 +190,7 @@ impl ClientHandshake {
         if self.credentials.database.is_some() {
             capabilities = capabilities | Capabilities::CONNECT_WITH_DB;
         }
-        // An unknown default is no reason to fail: the server may switch to one that is known.
+        // An unknown default plugin is not an error: the server may switch to a supported one.
         self.plugin = Plugin::named(greeting.plugin.as_bytes()).unwrap_or(Plugin::Native);
         self.scramble = greeting.scramble;
         let server = greeting.capabilities;
@@ -207,7 +209,7 @@ impl ClientHandshake {
         Ok(ClientStep::StartTls(out.freeze()))
     }
 
-    /// TLS was started: the payload to send in it.
+    /// Returns the handshake response to send once TLS is established.
     pub fn in_tls(&mut self) -> Bytes {
         self.response()
     }

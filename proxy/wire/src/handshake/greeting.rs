@@ -1,4 +1,4 @@
-//! The server's first packet (handshake version 10).
+//! The initial handshake packet (HandshakeV10), which the server sends first.
 
 use crate::{
     auth::Scramble,
@@ -8,28 +8,28 @@ use crate::{
 };
 use bytes::{BufMut, BytesMut};
 
-/// Version of the handshake.
+/// The protocol version.
 const VERSION: u8 = 10;
 
-/// What MariaDB 10 puts before its version so that old replicas see a 5.5.
+/// The prefix that MariaDB 10 adds to its version so that old replicas see 5.5.
 const REPLICATION_PREFIX: &str = "5.5.5-";
 
-/// A server's first packet.
+/// The server's initial handshake packet (HandshakeV10).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// The server's version, as it is sent.
+    /// The server version as sent, including any prefix.
     pub server_version: String,
-    /// Number of the connection; 32 bits on the wire.
+    /// The connection id.
     pub connection_id: u32,
-    /// The challenge.
+    /// The authentication challenge.
     pub scramble: Scramble,
-    /// What the server can do.
+    /// The capabilities that the server offers.
     pub capabilities: Capabilities,
-    /// The server's collation.
+    /// The server's default collation id.
     pub charset: u8,
     /// Status flags.
     pub status: Status,
-    /// The plugin that the challenge is meant for.
+    /// The server's default authentication plugin.
     pub plugin: String,
 }
 
@@ -57,7 +57,7 @@ impl Greeting {
         out.put_u8(0);
     }
 
-    /// Decodes a payload. Servers without 4.1 challenges are refused.
+    /// Decodes a payload. Rejects servers without 4.1 authentication.
     pub fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         if reader.u8("handshake version")? != VERSION {
@@ -74,13 +74,13 @@ impl Greeting {
         let status = Status::from_bits_retain(reader.u16("status")?);
         let high = reader.u16("capabilities")?;
         let bits = u32::from(high) << 16 | u32::from(low);
-        reader.u8("challenge length")?;
+        reader.u8("auth plugin data length")?;
         reader.bytes(6, "reserved")?;
         let own = reader.u32("capabilities")?;
         let capabilities = Capabilities::from_halves(bits, if bits & 1 == 0 { own } else { 0 });
         scramble[8..].copy_from_slice(reader.bytes(12, "challenge")?);
         let plugin = if capabilities.contains(Capabilities::PLUGIN_AUTH) {
-            reader.u8("challenge end")?;
+            reader.u8("auth plugin data terminator")?;
             String::from_utf8_lossy(reader.null_terminated_or_rest()).into_owned()
         } else {
             crate::auth::Plugin::Native.name().to_owned()
@@ -96,15 +96,15 @@ impl Greeting {
         })
     }
 
-    /// Whether the server is a MariaDB.
+    /// Whether the server is MariaDB.
     pub fn is_mariadb(&self) -> bool {
         self.server_version.contains("MariaDB")
             || !self.capabilities.contains(Capabilities::LONG_PASSWORD)
     }
 
-    /// The version as MariaDB 10 sends it: with a prefix that old replicas need and that drivers go by.
-    /// mysql-connector-python, for one, takes an unprefixed 10 for a MySQL newer than 8 and asks for
-    /// collations that MariaDB does not have.
+    /// Adds the `5.5.5-` prefix to a MariaDB 10 version, as the server does. Old replicas and
+    /// drivers rely on it: mysql-connector-python treats an unprefixed 10 as a MySQL newer than 8
+    /// and requests collations that MariaDB does not have.
     pub fn version_for_clients(version: &str) -> String {
         if version.starts_with("10.") && version.contains("MariaDB") {
             format!("{REPLICATION_PREFIX}{version}")
@@ -113,7 +113,7 @@ impl Greeting {
         }
     }
 
-    /// The version without the prefix that MariaDB 10 adds for old replicas.
+    /// Returns the version without the prefix that MariaDB 10 adds for old replicas.
     pub fn version(&self) -> &str {
         match self.server_version.strip_prefix(REPLICATION_PREFIX) {
             Some(version) if self.is_mariadb() => version,

@@ -1,4 +1,4 @@
-//! The client's answer to the greeting, and the request for TLS that may come before it.
+//! The client's HandshakeResponse41 packet, and the SSLRequest that may precede it.
 
 use crate::{
     capability::Capabilities,
@@ -7,27 +7,27 @@ use crate::{
 };
 use bytes::{BufMut, BytesMut};
 
-/// Connection attributes taken at most.
+/// Maximum number of connection attributes.
 pub const ATTRIBUTES_MAX: usize = 128;
-/// Bytes of all connection attributes at most (MySQL's own limit).
+/// Maximum total size of the connection attributes, in bytes (MySQL's own limit).
 pub const ATTRIBUTES_LENGTH_MAX: usize = 64 * 1024;
 
-/// Names and values that a client tells about itself, such as `program_name`.
+/// Connection attributes: (name, value) pairs that describe a client, such as `program_name`.
 pub type Attributes = Vec<(String, String)>;
 
-/// The fixed part of the answer, which is the whole of a request for TLS.
+/// An SSLRequest packet, which is also the fixed-length prefix of a handshake response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SslRequest {
-    /// What the client wants to use.
+    /// The capabilities that the client requests.
     pub capabilities: Capabilities,
-    /// Largest payload that the client takes.
+    /// Maximum payload size that the client accepts, in bytes.
     pub max_packet: u32,
-    /// The client's collation.
+    /// The client's collation id.
     pub charset: u8,
 }
 
 impl SslRequest {
-    /// Bytes of the payload.
+    /// Size of the payload in bytes.
     pub const LENGTH: usize = 32;
 
     /// Appends the payload.
@@ -39,13 +39,13 @@ impl SslRequest {
         out.put_u32_le(self.capabilities.mariadb_bits());
     }
 
-    /// Decodes the fixed part.
+    /// Decodes the fixed-length fields. Rejects clients without the 4.1 protocol.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let bits = reader.u32("capabilities")?;
         if !Capabilities::from_halves(bits, 0).contains(Capabilities::PROTOCOL_41) {
             return Err(DecodeError::Invalid { field: "capabilities" });
         }
-        let max_packet = reader.u32("largest packet")?;
+        let max_packet = reader.u32("max packet size")?;
         let charset = reader.u8("charset")?;
         reader.bytes(19, "reserved")?;
         let own = reader.u32("capabilities")?;
@@ -54,25 +54,25 @@ impl SslRequest {
     }
 }
 
-/// A client's answer to the greeting.
+/// A HandshakeResponse41 packet: the client's reply to the initial handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandshakeResponse {
-    /// The part that a request for TLS repeats.
+    /// The fixed-length fields, shared with SSLRequest.
     pub fixed: SslRequest,
     /// User name.
     pub user: Vec<u8>,
-    /// The plugin's answer to the challenge.
+    /// The auth response to the server's challenge.
     pub auth: Vec<u8>,
-    /// Database to start with.
+    /// The initial default database, if any.
     pub database: Option<Vec<u8>>,
-    /// The plugin that `auth` is of; `None` if the client does not know plugins.
+    /// The authentication plugin that computed `auth`; `None` without PLUGIN_AUTH.
     pub plugin: Option<Vec<u8>>,
     /// Connection attributes.
     pub attributes: Attributes,
 }
 
 impl HandshakeResponse {
-    /// Appends the payload; which fields are written follows from the capabilities.
+    /// Appends the payload. The capabilities determine which fields are written.
     pub fn encode(&self, out: &mut BytesMut) {
         let capabilities = self.fixed.capabilities;
         self.fixed.encode(out);
@@ -101,7 +101,7 @@ impl HandshakeResponse {
         }
     }
 
-    /// Decodes a payload, for a server that offered `offered`.
+    /// Decodes a payload, limiting the client's capabilities to those `offered`.
     pub fn decode(payload: &[u8], offered: Capabilities) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let mut fixed = SslRequest::decode(&mut reader)?;
@@ -143,7 +143,7 @@ pub(super) fn encode_attributes(attributes: &Attributes, out: &mut BytesMut) {
     lenenc::put_bytes(out, &block);
 }
 
-/// Attributes over the limits make the packet invalid, rather than being dropped in silence.
+/// Decodes connection attributes. Exceeding a limit is an error; nothing is silently dropped.
 pub(super) fn decode_attributes(reader: &mut Reader<'_>) -> Result<Attributes, DecodeError> {
     let field = "connection attributes";
     let block = reader.lenenc_bytes(field)?;

@@ -1,7 +1,7 @@
-//! The server's side of a login as a state machine: packets in, steps out.
+//! The server side of the connection phase, as a state machine that turns packets into steps.
 //!
-//! An unknown user walks the same path as a wrong password, against verifiers of a password that
-//! nobody knows.
+//! An unknown user follows the same path as a wrong password, and is checked against decoy
+//! verifiers of a random password.
 
 use bytes::{Bytes, BytesMut};
 
@@ -16,42 +16,41 @@ use crate::capability::Capabilities;
 use crate::cursor::{DecodeError, Reader};
 use crate::response::ErrPacket;
 
-/// What a client said about itself.
+/// The identity and settings that a client sent in the handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     /// User name.
     pub user: String,
-    /// Database to start with.
+    /// The initial default database, if any.
     pub database: Option<String>,
-    /// Capabilities of both sides.
+    /// The negotiated capabilities.
     pub capabilities: Capabilities,
-    /// The client's collation.
+    /// The client's collation id.
     pub charset: u16,
-    /// Largest payload that the client takes, by its own account.
+    /// Maximum payload size that the client claims to accept, in bytes.
     pub max_packet: u32,
     /// Connection attributes.
     pub attributes: Attributes,
 }
 
-/// What the driver has to do next.
+/// The next action for the caller of the server handshake.
 #[derive(Debug)]
 pub enum ServerStep {
-    /// Start TLS, then hand in the next packet.
+    /// Start TLS, then pass the next packet to `receive`.
     StartTls,
     /// Look the user up, then call `account`.
     LookUp,
-    /// Send the payload, then hand in the answer.
+    /// Send the payload, then pass the client's response to `receive`.
     Send(Bytes),
-    /// Check the password, away from the event loop, then call `checked`.
+    /// Run the password check off the event loop, then call `checked`.
     Check(Box<FullCheck>),
-    /// The login is good. The payload, if any, is sent before the final OK, which is the
-    /// caller's.
+    /// Authentication succeeded. Send the payload, if any, before the caller's final OK packet.
     Accept(Option<Bytes>),
-    /// Send the error and close.
+    /// Send the error and close the connection.
     Reject(ErrPacket),
 }
 
-/// A password that is to be checked against a verifier.
+/// A pending password check for `caching_sha2_password` full authentication.
 pub struct FullCheck {
     secret: Secret,
     scramble: Scramble,
@@ -70,7 +69,7 @@ impl std::fmt::Debug for FullCheck {
 }
 
 impl FullCheck {
-    /// Checks the password: its proof for the cache when it is right. Takes a millisecond or two.
+    /// Checks the password and, if it is correct, returns its digest to cache. Takes 1-2 ms.
     pub fn run(&self, rsa: &RsaKey) -> Option<[u8; 32]> {
         let decrypted;
         let password = match &self.secret {
@@ -85,7 +84,7 @@ impl FullCheck {
         Some(crate::auth::scramble::sha2_proof(password))
     }
 
-    /// The verifier of the check, for the cache.
+    /// Returns the verifier being checked against, for the cache entry.
     pub fn verifier(&self) -> &Sha2Verifier {
         &self.verifier
     }
@@ -93,25 +92,25 @@ impl FullCheck {
 
 #[derive(Debug)]
 enum State {
-    /// The answer to the greeting, or a request for TLS, is due.
+    /// Expecting a handshake response or an SSLRequest.
     Response,
-    /// The answer to the greeting is due, within TLS.
+    /// Expecting the handshake response over TLS.
     ResponseInTls,
-    /// The driver looks the user up.
+    /// Waiting for the caller to look up the user.
     LookUp,
-    /// An answer to a change of plugin is due.
+    /// Expecting an AuthSwitchResponse.
     Switched,
-    /// The signature of the challenge is due.
+    /// Expecting the Ed25519 signature of the nonce.
     Signature,
-    /// The password is due.
+    /// Expecting the password for full authentication.
     Password,
-    /// The driver checks the password.
+    /// Waiting for the caller to check the password.
     Checking,
-    /// Nothing is due any more.
+    /// The handshake has finished.
     Done,
 }
 
-/// A login as the server sees it. See the module's text.
+/// The server-side handshake state machine. It does no I/O.
 #[derive(Debug)]
 pub struct ServerHandshake {
     state: State,
@@ -134,38 +133,38 @@ pub struct ServerHandshake {
     cached: Option<[u8; 32]>,
 }
 
-/// What a login needs to know about the server and the connection.
+/// The server and connection settings that a handshake needs.
 #[derive(Clone, Debug)]
 pub struct Terms {
-    /// Capabilities that are offered.
+    /// The capabilities that the server offers.
     pub offered: Capabilities,
-    /// The plugin that is offered first.
+    /// The authentication plugin named in the initial handshake.
     pub default_plugin: Plugin,
-    /// Nobody else can read the connection: TLS or a Unix socket.
+    /// Whether the transport is secure: TLS or a Unix socket.
     pub confidential: bool,
-    /// Clients must use TLS or a Unix socket.
+    /// Whether clients must use TLS or a Unix socket.
     pub tls_required: bool,
-    /// The client's address, for error texts.
+    /// The client's host, for error messages.
     pub host: String,
-    /// The public key in PEM, for clients that ask for it.
+    /// The RSA public key in PEM format, for clients that request it.
     pub public_key: Bytes,
-    /// The challenge of the greeting.
+    /// The challenge of the initial handshake.
     pub scramble: Scramble,
-    /// The challenge for a change of plugin.
+    /// The challenge for an auth switch request.
     pub fresh_scramble: Scramble,
-    /// The challenge of `client_ed25519`.
+    /// The challenge for `client_ed25519`.
     pub nonce: Nonce,
-    /// Verifiers of a password that nobody knows.
+    /// Verifiers of a random password, used for unknown users.
     pub decoy: Verifiers,
 }
 
 impl ServerHandshake {
-    /// The client turns out to be on another host than the connection's other end.
+    /// Sets the client's host when it differs from the socket's peer, as with the PROXY protocol.
     pub fn set_host(&mut self, host: &str) {
         host.clone_into(&mut self.host);
     }
 
-    /// A login on a new connection.
+    /// Starts a handshake on a new connection.
     pub fn new(terms: Terms) -> Self {
         Self {
             state: State::Response,
@@ -189,8 +188,8 @@ impl ServerHandshake {
         }
     }
 
-    /// A login by COM_CHANGE_USER on a connection with `capabilities`. The next step is to look the
-    /// user up, as `ServerStep::LookUp` says.
+    /// Starts a handshake for COM_CHANGE_USER on a connection with `capabilities`. The next step is
+    /// `ServerStep::LookUp`.
     pub fn change_user(terms: Terms, change: ChangeUser, capabilities: Capabilities) -> Self {
         let mut handshake = Self::new(terms);
         handshake.login = Login {
@@ -207,7 +206,7 @@ impl ServerHandshake {
         handshake
     }
 
-    /// The greeting.
+    /// Builds the initial handshake packet.
     pub fn greeting(&self, server_version: &str, connection_id: u32, charset: u8) -> Greeting {
         Greeting {
             server_version: Greeting::version_for_clients(server_version),
@@ -220,12 +219,12 @@ impl ServerHandshake {
         }
     }
 
-    /// What the client said about itself so far.
+    /// Returns the login details received so far.
     pub fn login(&self) -> &Login {
         &self.login
     }
 
-    /// Takes a packet of the client.
+    /// Processes a packet from the client.
     pub fn receive(&mut self, payload: &[u8]) -> ServerStep {
         match self.state {
             State::Response if self.asks_for_tls(payload) => {
@@ -251,7 +250,7 @@ impl ServerHandshake {
         }
     }
 
-    /// Whether the client is one of MySQL 9 or later, which have no `mysql_native_password` any more.
+    /// Whether the client is libmysql 9 or later, which lacks `mysql_native_password`.
     fn lacks_native(&self) -> bool {
         let attribute = |name: &str| {
             let mut all = self.login.attributes.iter();
@@ -300,7 +299,7 @@ impl ServerHandshake {
         ServerStep::LookUp
     }
 
-    /// Takes the verifiers of the user, `None` if there is no such user, and the cached proof.
+    /// Supplies the user's verifiers (`None` for an unknown user) and cached password digest.
     pub fn account(
         &mut self,
         verifiers: Option<Verifiers>,
@@ -318,7 +317,7 @@ impl ServerHandshake {
             };
         }
         let plugin = match self.plugin {
-            // A client whose own plugin is not the one of the greeting holds its answer back.
+            // A client whose plugin differs from the server's default sends an empty auth response.
             Some(plugin) if switches && self.auth.is_empty() && plugin != self.default_plugin => {
                 match self.confidential || self.lacks_native() {
                     true => plugin,
@@ -335,14 +334,14 @@ impl ServerHandshake {
         change_plugin(plugin.name(), &self.scramble.0)
     }
 
-    /// Decides on the answer to the challenge.
+    /// Verifies the auth response.
     fn judge(&mut self) -> ServerStep {
         let empty = matches!(self.auth.as_slice(), [] | [0]);
         self.password_used = !empty;
         let verifiers = match (&self.verifiers, empty) {
             (Verifiers::Empty, true) => return self.accept(None),
             (Verifiers::Password { .. } | Verifiers::Ed25519 { .. }, true) => return self.deny(),
-            // A password for an account without one: as wrong as any other.
+            // A password for a passwordless account is handled like any other wrong password.
             (Verifiers::Empty, false) => {
                 self.known = false;
                 self.decoy.clone()
@@ -383,7 +382,7 @@ impl ServerHandshake {
         ServerStep::Check(Box::new(check))
     }
 
-    /// Takes the outcome of a check. Returns whether the login is good, as a step.
+    /// Supplies the result of a password check, and returns the step that accepts or rejects.
     pub fn checked(&mut self, right: bool) -> ServerStep {
         if right && self.known { self.accept(None) } else { self.deny() }
     }
@@ -426,7 +425,7 @@ fn more_data(data: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// MySQL's error for a login that is refused.
+/// Builds error 1045 (`ER_ACCESS_DENIED_ERROR`).
 pub fn access_denied(user: &str, host: &str, password_used: bool) -> ErrPacket {
     let password = if password_used { "YES" } else { "NO" };
     let message = format!("Access denied for user '{user}'@'{host}' (using password: {password})");

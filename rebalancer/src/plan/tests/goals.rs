@@ -1,4 +1,4 @@
-//! What goals lead to: evenness, little movement, and exactly what was asked for.
+//! Tests that goals yield balanced placements, little movement and exactly the requested moves.
 
 use super::*;
 use crate::plan::{
@@ -11,7 +11,7 @@ fn weight(rows: u64) -> Weight {
     Weight { rows, bytes: rows * 100, load: 0 }
 }
 
-/// A list placement of one value a piece.
+/// Builds a list placement with one value per segment.
 fn listed(values: &[(u32, u64)]) -> GroupSizes {
     let pieces: Vec<Piece> = (0..)
         .zip(values)
@@ -74,7 +74,7 @@ proptest! {
             prop_assert!(shard.0 <= count || *sum == 0, "{shard} keeps {sum}");
             prop_assert!(*sum <= share + heaviest.max(share / 20) + 1, "{shard} has {sum} of {share}");
         }
-        // Nothing moves but what was too much somewhere.
+        // Only surplus rows move.
         let before = rows_by_shard(&sizes, &sizes.placement);
         let surplus: u64 = before
             .iter()

@@ -1,4 +1,4 @@
-//! Plans by what was seen: who is busy gives, and where the same load would go is told.
+//! Tests of balancing by sampled load and of load forecasts.
 
 use super::*;
 use crate::plan::{

@@ -1,5 +1,5 @@
-//! A statement that names each of its tables once, for MySQL, which reads a temporary table no more often. Further
-//! references get copies of the table; those to a query of WITH get a copy of the query, over copies of its tables.
+//! Self-join rewrite for MySQL, which can open a temporary table only once per statement. Each
+//! repeated reference gets a copy of the table, or a copy of the CTE over copies of its tables.
 
 use super::{Brought, Choice, ComputeForm, Lock};
 use crate::{
@@ -18,14 +18,14 @@ use std::{
     ops::{ControlFlow, Range},
 };
 
-/// Most copies of queries for one statement: each that is named twice doubles those that it names.
+/// Maximum CTE copies per statement. Referencing a CTE twice doubles the CTEs that it reads.
 const QUERIES_MAX: usize = 64;
 
-/// Where a statement names what it reads.
+/// Positions of a statement's table and CTE references.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     references: Vec<Reference>,
-    /// The queries of WITH, from their names to their last parentheses.
+    /// Token range of each CTE, from its name to its closing parenthesis.
     queries: Vec<Range<usize>>,
 }
 
@@ -33,15 +33,15 @@ pub(super) struct Names {
 struct Reference {
     to: Named,
     pieces: Range<usize>,
-    /// The name that its columns are qualified with, unless it has an alias.
+    /// The name that qualifies its columns; `None` if the reference has an alias.
     name: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Named {
-    /// By its place in the form.
+    /// Index into the form's tables.
     Table(usize),
-    /// By its place in [`Names::queries`].
+    /// Index into [`Names::queries`].
     Query(usize),
 }
 
@@ -53,7 +53,7 @@ impl Names {
         tables: &[Brought],
     ) -> Self {
         let mut finder = Finder { pieces, names: Vec::new(), found: Self::default() };
-        // Otherwise a copy would not have the same rows, or a name may mean two things: the server says what it cannot do.
+        // If a copy could differ or a name is ambiguous, let the server report its limitation.
         let copies_queries = !pieces.mode.is_mariadb()
             && functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_none()
             && !functions::assigns_variables(pieces)
@@ -79,18 +79,18 @@ impl Names {
         names
     }
 
-    /// The references at such pieces get the table itself, and no copy.
+    /// Gives the matching references the original table instead of a copy.
     pub(super) fn put_first(&mut self, is_first: impl Fn(&Range<usize>) -> bool) {
         self.references.sort_by_key(|reference| !is_first(&reference.pieces));
     }
 
-    /// Whether it is that of a recursive query to itself.
+    /// Whether `reference` is a recursive CTE's reference to itself.
     fn is_recursion(&self, reference: &Reference) -> bool {
         matches!(reference.to, Named::Query(query) if self.queries[query].contains(&reference.pieces.start))
     }
 }
 
-/// Finds the queries of WITH and the references to them; breaks off where one is within another or has its name.
+/// Finds CTEs and their references. Stops at a nested CTE or a duplicate name.
 struct Finder<'a> {
     pieces: &'a Pieces<'a>,
     names: Vec<String>,
@@ -132,7 +132,7 @@ impl Visitor for Finder<'_> {
 }
 
 impl ComputeForm {
-    /// The statement with names of their own for what it names again; None where it names nothing again.
+    /// Rewrites repeated references to use copies; `None` if there are none.
     pub(super) fn apart(&self, editor: &Editor<'_>) -> Result<Option<Apart>, Refusal> {
         let mut copier = Copier {
             form: self,
@@ -141,7 +141,7 @@ impl ComputeForm {
             copies: Vec::new(),
             queries: 0,
         };
-        // A stored function reads the table of that name.
+        // A stored function reads the table under its original name.
         let is_taken = |table: &usize| {
             self.tables[*table].is_called && self.tables[*table].lock != Some(Lock::Update)
         };
@@ -178,12 +178,11 @@ struct Copier<'a> {
     editor: &'a Editor<'a>,
     edits: Vec<Edit>,
     copies: Vec<(usize, TableName)>,
-    /// How many were copied.
+    /// Number of CTE copies so far.
     queries: usize,
 }
 
 impl Copier<'_> {
-    /// The name of a new copy.
     fn copy(&mut self, of: Named) -> Result<String, Refusal> {
         match of {
             Named::Query(query) => self.copy_query(self.form.names.queries[query].clone()),
@@ -200,15 +199,16 @@ impl Copier<'_> {
         }
     }
 
-    /// It is written behind the query itself, where it sees the same.
+    /// Inserts a copy of a CTE right after the original, where the same names are in scope.
     fn copy_query(&mut self, query: Range<usize>) -> Result<String, Refusal> {
         self.queries += 1;
         if self.queries > QUERIES_MAX {
             return Err(Refusal::not_supported(
                 format!(
-                    "queries of WITH are read more than {QUERIES_MAX} times, and MySQL needs a copy of their tables each time"
+                    "CTEs are referenced more than {QUERIES_MAX} times, and MySQL needs a copy \
+                     of their tables for each reference"
                 ),
-                "keep the rows of the first ones in a table",
+                "store the results of the first CTEs in a table",
             ));
         }
         let (name, names) = (format!("`_shardline_with_{}`", self.queries), &self.form.names);
@@ -218,7 +218,7 @@ impl Copier<'_> {
                 if names.is_recursion(reference) { name.clone() } else { self.copy(reference.to)? };
             edits.push(reference.renamed(copy));
         }
-        // With values for its parameters, so that the statement has as many as it had.
+        // Inline parameter values, so that the statement's parameter count is unchanged.
         let pieces = self.editor.pieces()?;
         let text = self.editor.splicer(&pieces, edits, true).text(query.start + 1..query.end);
         let text = [b", ", name.as_bytes(), b" ", &text].concat();

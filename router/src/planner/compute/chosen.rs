@@ -1,5 +1,5 @@
-//! `PARTITION (..)` and `FOR SYSTEM_TIME ..`: a temporary table has neither, so that the shards choose the rows, and each
-//! such reference gets a table of its own.
+//! Pushdown of `PARTITION (..)` and `FOR SYSTEM_TIME ..`, which temporary tables do not support.
+//! The shards select the rows, and each such reference gets its own temporary table.
 
 use super::{Brought, ComputeForm};
 use crate::{
@@ -13,14 +13,14 @@ use crate::{
 use shardline_model::{catalog::Column, sql::quote_identifier};
 use std::ops::Range;
 
-/// What one reference chooses.
+/// The PARTITION or FOR SYSTEM_TIME clause of one table reference.
 #[derive(Debug)]
 pub(super) struct Choice {
     name: Range<usize>,
     is_aliased: bool,
-    /// The place of the clause in [`ComputeForm::texts`].
+    /// Index of the clause in [`ComputeForm::texts`].
     pub(super) text: usize,
-    /// What its table is called where the real one's name is taken.
+    /// Name of the temporary table, if the original name is already in use.
     pub(super) renamed: Option<TableName>,
 }
 
@@ -58,9 +58,9 @@ impl ComputeForm {
 }
 
 impl Brought {
-    /// The columns that say when a row was valid come too: the table's own two, or those that MariaDB hides.
+    /// Also fetches the period columns: the table's own two, or MariaDB's invisible ones.
     fn add_periods(&mut self, pieces: &Pieces<'_>) {
-        // The catalog does not tell them from other generated ones, whose values a server passes over.
+        // In the catalog they look like any generated column; servers ignore values for those.
         let may_be = |column: &&Column| column.generated && column.column_type == "timestamp(6)";
         let mut names: Vec<&str> =
             self.table.columns.iter().filter(may_be).map(|one| one.name.as_str()).collect();

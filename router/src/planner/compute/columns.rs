@@ -1,5 +1,5 @@
-//! Which columns of a table a statement can need, and how their values come from a shard so
-//! that another server stores exactly the same.
+//! Column pruning: which columns a statement may need, and how to select their values so that
+//! another server stores them unchanged.
 
 use crate::{
     bind::same_name,
@@ -14,13 +14,13 @@ use shardline_model::{
 };
 use std::collections::BTreeSet;
 
-/// What a statement's words say about columns.
+/// The columns that a statement may reference, judging by its tokens.
 #[derive(Debug, Default)]
 pub(crate) struct Needed {
-    /// A star or NATURAL stands somewhere, or a name of other letters than ASCII: servers take
-    /// some of them for each other.
+    /// Whether all columns are needed: the statement has `*`, NATURAL, or a non-ASCII name (servers
+    /// treat some of those as equal).
     pub(crate) all: bool,
-    /// Every name in it, in lower case: one of them may be a column.
+    /// Every identifier in the statement, in lowercase; any of them may be a column.
     pub(crate) names: BTreeSet<String>,
 }
 
@@ -28,7 +28,7 @@ impl Needed {
     pub(crate) fn of(pieces: &Pieces<'_>) -> Self {
         let star = |index: usize| {
             let Some(before) = index.checked_sub(1) else { return false };
-            // Of `EXISTS (SELECT * ..` nobody sees a column.
+            // `EXISTS (SELECT * ..` needs no columns.
             let unseen = index > 2 && pieces.is_word(index - 3, "EXISTS");
             pieces.text(index) == b"*"
                 && !unseen
@@ -51,12 +51,12 @@ impl Needed {
         Self { all, names: names.map(|name| name.to_ascii_lowercase()).collect() }
     }
 
-    /// The columns of a table to bring, and whether all others may be left out of an INSERT.
+    /// The columns to fetch, and whether an INSERT may omit all the others.
     pub(super) fn columns(&self, table: &Table) -> Result<(Vec<FetchColumn>, bool), Refusal> {
         self.chosen(table, true)
     }
 
-    /// The same without keys that nobody names; None where that leaves out nothing.
+    /// Like `columns`, without unreferenced key columns; `None` if that omits nothing.
     pub(super) fn unkeyed(&self, table: &Table) -> Option<(Vec<FetchColumn>, bool)> {
         let (keyed, _) = self.chosen(table, true).ok()?;
         self.chosen(table, false).ok().filter(|(columns, _)| columns.len() < keyed.len())
@@ -70,7 +70,7 @@ impl Needed {
             let mut names = table.unique_keys.iter().flat_map(|key| &key.columns);
             names.any(|name| same_name(name, &column.name))
         };
-        // A part of a key without a name is an expression of columns that are not known here.
+        // An unnamed key part is an expression over unknown columns.
         let unknown =
             table.unique_keys.iter().flat_map(|key| &key.columns).any(|name| name.is_empty());
         let generated = table.columns.iter().filter(|column| column.generated);
@@ -102,39 +102,38 @@ fn fetched(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
     let carried = carried(column).ok_or_else(|| {
         Refusal::not_supported(
             format!(
-                "column '{}' of '{}' has type {}, whose values are not carried between servers",
+                "column '{}' of '{}' has type {}, which cannot be copied between servers",
                 column.name, table.name, column.column_type
             ),
-            "leave the column out, or give the shard key a value in WHERE",
+            "omit the column, or add a shard key value to the WHERE clause",
         )
     })?;
     Ok(FetchColumn { name: column.name.clone(), carried })
 }
 
-/// All columns of a table that are stored.
+/// All non-generated columns of a table.
 pub(crate) fn all(table: &Table) -> Result<Vec<FetchColumn>, Refusal> {
     let stored = table.columns.iter().filter(|column| !column.generated);
     stored.map(|column| fetched(table, column)).collect()
 }
 
-/// The first word of a column's type.
 fn kind(column: &Column) -> &str {
     let text = column.column_type.as_str();
     text.split(|letter: char| !letter.is_ascii_alphanumeric()).next().unwrap_or_default()
 }
 
-/// Whether no mode gives it a value where it is left out: there is no empty geometry.
+/// Whether no SQL mode gives the column an implicit default: there is no empty geometry.
 fn needs_value(column: &Column) -> bool {
     !column.nullable
         && ["geom", "point", "linestring", "polygon"].iter().any(|part| kind(column).contains(part))
 }
 
-/// Whether its values are whole numbers.
+/// Whether the column has an integer type.
 pub(super) fn is_integer(column: &Column) -> bool {
     matches!(kind(column), "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "integer")
 }
 
-/// None for types whose values are not known to come back as they were.
+/// The encoding of a column's values; `None` if the type is not known to round-trip.
 fn carried(column: &Column) -> Option<Carried> {
     Some(match kind(column) {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year"
@@ -153,21 +152,20 @@ fn carried(column: &Column) -> Option<Carried> {
     })
 }
 
-/// Appends what selects a column's value.
 pub(super) fn select(table: &Table, column: &FetchColumn, sql: &mut Vec<u8>) {
     sql.extend_from_slice(read(table, column, "").as_bytes());
 }
 
-/// What selects a column's value, where its table is named by `prefix`.
+/// The expression that selects a column's value, with `prefix` as the table qualifier.
 pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String {
     let quoted = format!("{prefix}{}", quote_identifier(&column.name));
     let definition = table.columns.iter().find(|one| one.name == column.name);
     match definition.map(kind).unwrap_or_default() {
-        // As text it would be rounded to six digits; as a sum the zero would lose its sign.
+        // Plain text would round to 6 digits; adding 0 would lose the sign of -0.
         "float" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
         _ if column.carried == Carried::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
-        // Text in the column's own character set, whatever the session's is.
+        // Keep the column's character set, regardless of the session's.
         "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
             format!("CAST({quoted} AS BINARY)")
         }

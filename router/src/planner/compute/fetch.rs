@@ -1,5 +1,5 @@
-//! What the shards are asked for: for each table the rows that matter to any reference to it, and, where columns tie the
-//! references together, those of each reference apart. These can be narrowed once the others' rows are known.
+//! Builds the fetch queries for the shards. Each table gets one for the rows of all its references
+//! and, if there are semi-join filters, one per reference, to be narrowed at run time.
 
 use super::{Brought, ComputeForm, Lock, Reference, columns, render::Written};
 use crate::{
@@ -14,13 +14,13 @@ use shardline_model::{
 };
 use std::collections::BTreeSet;
 
-/// One execution's.
+/// Builds the fetches for one execution.
 pub(super) struct Fetching<'a> {
     pub(super) form: &'a ComputeForm,
     pub(super) written: Written<'a>,
     pub(super) catalog: &'a Catalog,
     pub(super) select_limit: Option<u64>,
-    /// What the rows meet of a table that is brought for its keys alone.
+    /// Filter for a table that is fetched only to detect duplicate keys.
     pub(super) met: Option<String>,
 }
 
@@ -72,7 +72,7 @@ impl Fetching<'_> {
         }
     }
 
-    /// The rows of each reference, or those of all where a row that comes twice could not be told.
+    /// One scan per reference, or a combined scan if rows could not be deduplicated.
     fn portions(&self, brought: &Brought) -> Vec<Portion> {
         let head = self.select(brought).len();
         if !brought.is_apart() {
@@ -103,7 +103,7 @@ impl Fetching<'_> {
         among.collect()
     }
 
-    /// The queries for the rows that matter to any of these references.
+    /// The per-shard queries for the rows that any of `references` needs.
     fn parts(&self, brought: &Brought, references: &[&Reference]) -> Vec<ShardStatement> {
         let head = self.select(brought);
         let condition = self.condition(brought, references);
@@ -116,7 +116,7 @@ impl Fetching<'_> {
                 sql.extend_from_slice(&text);
             }
             if self.select_limit.is_some() {
-                // The session's limit is for what the client gets.
+                // `sql_select_limit` applies only to the client's result.
                 sql.extend_from_slice(format!(" LIMIT {}", u64::MAX).as_bytes());
             }
             if let Some(lock) = &brought.lock {
@@ -156,7 +156,7 @@ impl Fetching<'_> {
         sql
     }
 
-    /// Where those rows are.
+    /// The shards that hold the rows `references` need.
     fn shards(&self, brought: &Brought, references: &[&Reference]) -> BTreeSet<ShardId> {
         if !brought.whole && references.is_empty() {
             return BTreeSet::new();
@@ -184,7 +184,7 @@ impl Fetching<'_> {
         }
     }
 
-    /// What the rows meet that matter to any of these references; None when all may matter to one.
+    /// The filter for the rows that any of `references` needs; `None` if one needs all rows.
     fn condition(&self, brought: &Brought, references: &[&Reference]) -> Option<Vec<u8>> {
         if brought.whole && brought.references.is_empty() {
             let met = self
@@ -198,7 +198,7 @@ impl Fetching<'_> {
             let terms = reference.filters.iter();
             let terms = terms.filter_map(|one| one.sql(&brought.table, &self.written));
             let mut terms: Vec<_> = terms.collect();
-            // A write locks what it reads, and no more.
+            // A write must lock everything it reads, so locking fetches skip these semi-joins.
             let near = reference.near.iter().filter(|_| brought.lock.is_none());
             terms.extend(near.filter_map(|one| one.sql(&brought.table, &self.written)));
             if terms.is_empty() {
@@ -217,7 +217,7 @@ impl Fetching<'_> {
     }
 }
 
-/// Unique keys that rows without their columns would not have. New rows get numbers by themselves.
+/// Unique keys to drop when key columns are not fetched. AUTO_INCREMENT keys fill themselves.
 fn keys_left_out(table: &Table) -> Vec<String> {
     let numbered = table.auto_increment.and_then(|column| table.columns.get(column));
     let is_numbered =
@@ -227,7 +227,7 @@ fn keys_left_out(table: &Table) -> Vec<String> {
 }
 
 impl Brought {
-    /// Whether its rows may come for each reference apart: a row that comes twice is told by its key.
+    /// Whether each reference can be fetched separately, with a key to deduplicate the rows.
     fn is_apart(&self) -> bool {
         let never_null = |name: &String| {
             let mut columns = self.table.columns.iter();

@@ -1,5 +1,5 @@
-//! Conditions that can be checked where a table's rows are: they speak of one reference alone, in a small grammar of
-//! which the tree's shape is sure.
+//! Filters that can be pushed down to the shards. Each involves a single table reference and uses a
+//! small grammar for which the parse tree is known to be reliable.
 
 use crate::{
     bind::{BoundColumn, Facts, column_parts},
@@ -11,11 +11,11 @@ use sqlparser::ast::{
     FunctionArgExpr, FunctionArguments, SearchModifier, TimezoneInfo,
 };
 
-/// Deepest nesting of a condition.
+/// Maximum nesting depth of a filter.
 pub(super) const DEPTH_MAX: usize = 16;
-/// Most values of one list.
+/// Maximum number of values in an IN list.
 const VALUES_MAX: usize = 10_000;
-/// Functions that give the same on each server for the same arguments.
+/// Functions that return the same result on every server for the same arguments.
 const FUNCTIONS: &[&str] = &[
     "ABS",
     "COALESCE",
@@ -39,14 +39,14 @@ const FUNCTIONS: &[&str] = &[
 /// A condition on one table, or a part of one.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Filter {
-    /// By its index in the table.
+    /// A column, by its index in the table.
     Column(usize),
     Value(ValueRef),
-    /// `DATE '..'` with its word.
+    /// A typed literal such as `DATE '..'`: its keyword and the literal's ordinal.
     Typed(&'static str, u32),
     /// `INTERVAL value unit`.
     Interval(Box<Filter>, &'static str),
-    /// In parentheses, with the operator between.
+    /// A binary operation, rendered in parentheses.
     Pair(Box<Filter>, &'static str, Box<Filter>),
     Between {
         negated: bool,
@@ -62,20 +62,20 @@ pub(super) enum Filter {
         of: Box<Filter>,
     },
     Call(&'static str, Vec<Filter>),
-    /// The call of MATCH, what is searched for, and how.
+    /// `MATCH (..) AGAINST (..)`: the MATCH call, the search string and the modifier.
     Match(Box<Filter>, Box<Filter>, &'static str),
     /// `EXTRACT(unit FROM value)`.
     Extract(&'static str, Box<Filter>),
-    /// The column is among what a subquery gives, which has this number.
+    /// `column IN (subquery)`: the column index and the subquery index.
     Subquery(usize, usize),
 }
 
-/// Reads one term.
+/// Converts one conjunct to a [`Filter`].
 pub(super) struct Reader<'a> {
     facts: &'a Facts,
     pieces: &'a Pieces<'a>,
     scope: usize,
-    /// The one reference that it speaks of.
+    /// The only table reference that the conjunct involves, once known.
     pub(super) instance: Option<usize>,
 }
 
@@ -87,7 +87,7 @@ pub(super) fn bare(mut expr: &Expr) -> &Expr {
 }
 
 impl<'a> Reader<'a> {
-    /// One for terms of a scope, on this reference if it is given.
+    /// Creates a reader for conjuncts in `scope`, restricted to `instance` if given.
     pub(super) fn of(
         facts: &'a Facts,
         pieces: &'a Pieces<'a>,
@@ -234,7 +234,7 @@ impl<'a> Reader<'a> {
         (plain && !arguments.is_empty()).then_some(Filter::Call(name, arguments))
     }
 
-    /// A column of the scope's own tables.
+    /// Resolves a column that belongs to the scope's own tables.
     fn column(&mut self, expr: &Expr) -> Option<Filter> {
         let parts = column_parts(bare(expr), self.pieces)?;
         let BoundColumn { instance, column } = self.facts.column(self.scope, &parts)?;

@@ -1,6 +1,6 @@
-//! What a statement's conditions say of the rows of each reference to a table: conditions on that reference alone,
-//! and columns of others that its own must equal. A row that meets none of it cannot matter. Whatever is not
-//! understood says nothing.
+//! Predicate analysis: finds the filters on each table reference and the columns of other
+//! references that its columns must equal. Rows that fail these cannot affect the result.
+//! Unrecognized conditions restrict nothing.
 
 use super::filter::{Filter, Reader, bare};
 use crate::{
@@ -21,41 +21,41 @@ use std::{
     ops::{ControlFlow, Range},
 };
 
-/// Most ties that are kept of one statement.
+/// Maximum number of column equalities recorded per statement.
 const TIES_MAX: usize = 256;
 
-/// Rows of one reference matter only where its column equals that of a row of another.
+/// A directed equality: a row is needed only if its column `of` equals `to` in some row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Tie {
     pub(super) of: BoundColumn,
     pub(super) to: BoundColumn,
 }
 
-/// What the terms say.
+/// The result of predicate analysis.
 #[derive(Debug)]
 pub(super) struct Found {
-    /// Of each table reference alone.
+    /// The filters of each table reference.
     pub(super) filters: Vec<Vec<Filter>>,
     pub(super) ties: Vec<Tie>,
-    /// The pieces of subqueries that [`Filter::Subquery`] counts.
+    /// Token ranges of the subqueries that [`Filter::Subquery`] indexes.
     pub(super) subqueries: Vec<Range<usize>>,
-    /// Columns whose keys can matter where the rows are, by reference and place; the last says whether they are shown as
-    /// they are, and not only compared. None when it may be any.
+    /// Columns whose indexes may be needed, as (reference, column, selected). The flag is false if
+    /// the column is only compared. `None` if any index may be needed.
     pub(super) sought: Option<BTreeSet<(usize, usize, bool)>>,
-    /// References of which it only matters whether there is a row, not how many are alike.
+    /// References used only in existence tests, where duplicate rows are irrelevant.
     pub(super) asked: BTreeSet<usize>,
 }
 
 impl Found {
-    /// Where there is nothing to be found.
+    /// An empty result, which restricts nothing.
     pub(super) fn nothing(facts: &Facts) -> Self {
         let filters = facts.instances.iter().map(|_| Vec::new()).collect();
         let asked = BTreeSet::new();
         Self { filters, ties: Vec::new(), subqueries: Vec::new(), sought: None, asked }
     }
 
-    /// The columns of one reference, each with that of another which it equals, where neither's rows matter without the
-    /// other's: a row that changes meanwhile is then missed, and never told to have no partner.
+    /// Column pairs that are equal between two references in both directions. A row that changes
+    /// concurrently may then be missed, but is never reported as unmatched.
     pub(super) fn equal(&self, of: usize, to: usize) -> Vec<(usize, usize)> {
         let both_ways = |tie: &Tie| self.ties.contains(&Tie { of: tie.to, to: tie.of });
         let between = |tie: &&Tie| (tie.of.instance, tie.to.instance) == (of, to) && both_ways(tie);
@@ -66,7 +66,7 @@ impl Found {
         equal
     }
 
-    /// Columns of other references among whose values a column's must be.
+    /// Columns of other references that `of` must equal, transitively.
     pub(super) fn sources(&self, of: BoundColumn) -> Vec<BoundColumn> {
         let mut reached = vec![of];
         let mut next = 0;
@@ -83,36 +83,36 @@ impl Found {
     }
 }
 
-/// Finds them.
+/// The AST visitor that performs predicate analysis.
 pub(super) struct Finder<'a> {
     facts: &'a Facts,
     pieces: &'a Pieces<'a>,
-    /// The scopes that are visited, innermost last.
+    /// The scopes being visited, innermost last.
     open: Vec<usize>,
-    /// The scope of the next SELECT: they are numbered in the order in which they are visited.
+    /// The scope of the next SELECT; scopes are numbered in visit order.
     next: usize,
-    /// The names of select items, which some clauses take for columns.
+    /// Select-list aliases, which some clauses resolve like columns.
     aliases: BTreeSet<String>,
-    /// Where the terms are that must be true of every row of their SELECT.
+    /// Addresses of the conjuncts that every row of their SELECT must satisfy.
     terms: BTreeSet<usize>,
-    /// Scopes without whose rows those around them do not matter.
+    /// Subquery scopes that must return a row for the outer row to qualify.
     needed: BTreeSet<usize>,
-    /// Scopes of which only that is asked whether they have a row.
+    /// Subquery scopes used only in existence tests.
     asked: BTreeSet<usize>,
-    /// `column IN (subquery)` whose subquery is being visited.
+    /// The `column IN (subquery)` conjuncts being visited.
     chosen: Vec<Chosen>,
     found: Found,
 }
 
-/// One of them, as a condition on its column's table.
+/// A `column IN (subquery)` conjunct that may be pushed down to the column's table.
 struct Chosen {
-    /// Where the expression is.
+    /// Address of the expression.
     at: usize,
     column: BoundColumn,
     /// The scope of the subquery.
     scope: usize,
     pieces: Range<usize>,
-    /// It names nothing of the tables around it.
+    /// Whether the subquery is uncorrelated.
     alone: bool,
 }
 
@@ -121,10 +121,10 @@ fn address<T>(of: &T) -> usize {
 }
 
 impl<'a> Finder<'a> {
-    /// Those of a statement.
+    /// Analyzes a statement's conditions.
     pub(super) fn find(statement: &Statement, facts: &'a Facts, pieces: &'a Pieces<'a>) -> Found {
         let mut found = Found::nothing(facts);
-        // Hints name keys; NATURAL and USING name columns of several tables.
+        // Index hints name indexes; NATURAL and USING involve columns of several tables.
         let words = ["INDEX", "KEY", "NATURAL", "USING"];
         if (0..pieces.len()).all(|index| !pieces.is_any_word(index, &words)) {
             found.sought = Some(BTreeSet::new());
@@ -141,7 +141,7 @@ impl<'a> Finder<'a> {
             chosen: Vec::new(),
             found,
         };
-        // A write has the first scope for itself.
+        // Scope 0 belongs to the write itself.
         let selection = match statement {
             Statement::Update(update) => Some(&update.selection),
             Statement::Delete(delete) => Some(&delete.selection),
@@ -153,7 +153,7 @@ impl<'a> Finder<'a> {
             finder.open.push(0);
             selection.iter().for_each(|condition| finder.look_through(condition, 0));
         }
-        // It never breaks off.
+        // This visitor never breaks.
         let _ = statement.walk(&mut finder);
         if functions::calls(pieces, 0..pieces.len(), functions::UNSTEADY).is_some()
             || facts.called.is_some()
@@ -209,7 +209,7 @@ impl Visitor for Finder<'_> {
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         let asked = match expr {
             Expr::Exists { subquery, .. } => Some(subquery),
-            // Behind another subquery it would not be the next.
+            // If the operand held a subquery, this one would not be the next scope.
             Expr::InSubquery { expr: column, subquery, .. } => {
                 column_parts(bare(column), self.pieces).map(|_| subquery)
             }
@@ -244,7 +244,7 @@ impl Visitor for Finder<'_> {
 }
 
 impl Finder<'_> {
-    /// Looks through a condition that every row of a scope meets.
+    /// Analyzes a condition that every row of `scope` must satisfy.
     fn look_through(&mut self, condition: &Expr, scope: usize) {
         for term in and_terms(condition) {
             self.terms.insert(address(term));
@@ -258,7 +258,7 @@ impl Finder<'_> {
                     let filter = self.part_of(term, scope, instance, 0);
                     filter.into_iter().for_each(|filter| self.filter(instance, filter));
                 }
-                // What every alternative says holds anyway.
+                // A conjunct common to all alternatives always holds.
                 let alternatives = or_terms(term);
                 let (first, others) = alternatives
                     .split_first()
@@ -274,7 +274,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Notes a column whose keys can matter.
+    /// Records a column whose indexes may be needed.
     fn seek(&mut self, scope: usize, expr: &Expr, shown: bool) {
         let bound = column_parts(bare(expr), self.pieces)
             .and_then(|parts| self.facts.column(scope, &parts));
@@ -312,7 +312,7 @@ impl Finder<'_> {
         }
     }
 
-    /// What a condition on several references says of one: of `(a AND x) OR (b AND y)` it is `a OR b`.
+    /// The part of a condition on one reference: `a OR b` for `(a AND x) OR (b AND y)`.
     fn part_of(&self, expr: &Expr, scope: usize, instance: usize, depth: usize) -> Option<Filter> {
         if depth > super::filter::DEPTH_MAX {
             return None;
@@ -340,17 +340,17 @@ impl Finder<'_> {
         self.facts.outer_joins.iter().any(|(_, supplied)| supplied.contains(&instance))
     }
 
-    /// A column that a scope's expression names, and whether it is of the scope's own tables.
+    /// Resolves a column in `scope`, and returns whether it belongs to the scope's own tables.
     fn column(&self, scope: usize, expr: &Expr) -> Option<(BoundColumn, bool)> {
         let parts = column_parts(bare(expr), self.pieces)?;
         let bound = self.facts.column(scope, &parts)?;
         let own = self.facts.instances.get(bound.instance)?.scope == scope;
-        // Outside, the name of a select item may come before that of a column.
+        // In an outer scope, a select-list alias may shadow the column.
         let hidden = || parts.len() == 1 && self.aliases.contains(&parts[0].to_lowercase());
         (own || !hidden()).then_some((bound, own))
     }
 
-    /// Learns from an equality of two columns.
+    /// Records an equality between two columns.
     fn tie_columns(&mut self, term: &Expr, scope: usize) {
         let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = bare(term) else { return };
         let (Some(left), Some(right)) = (self.column(scope, left), self.column(scope, right))
@@ -377,7 +377,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Learns from the ON of a LEFT JOIN what it says of a plain table on its right.
+    /// Analyzes the ON condition of a LEFT JOIN whose right side is a base table.
     fn look_at_supplied(&mut self, join: &Join, condition: &Expr, scope: usize) {
         let TableFactor::Table { name, alias, .. } = &join.relation else { return };
         let last = name.0.last().and_then(|part| part.as_ident()).map(|ident| &ident.value);
@@ -388,7 +388,7 @@ impl Finder<'_> {
         let (Some(instance), None) = (named.next(), named.next()) else { return };
         let mut joins =
             self.facts.outer_joins.iter().filter(|(_, supplied)| supplied.contains(&instance));
-        // In another outer join, NULLs could stand for its rows before this condition is looked at.
+        // Another outer join could NULL-extend its rows before this condition is evaluated.
         if !matches!((joins.next(), joins.next()), (Some((_, one)), None) if one.len() == 1) {
             return;
         }
@@ -412,7 +412,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Learns from `column IN (SELECT column ..)`, which `is_term` if every row meets it.
+    /// Analyzes `column IN (SELECT column ..)`; `is_term` means every row must satisfy it.
     fn look_within(&mut self, expr: &Expr, column: &Expr, subquery: &Query, is_term: bool) {
         let Some(scope) = self.open.last().copied() else { return };
         self.seek(scope, column, false);
@@ -425,7 +425,7 @@ impl Finder<'_> {
             let (inner, own) = self.column(within, item?)?;
             (own && !self.is_supplied(inner.instance)).then_some(inner)
         };
-        // Of the values only those matter that are there outside. A NULL would make NOT IN say nothing.
+        // Only values present in the outer column are needed, but a NULL would change NOT IN.
         let whole = inner(selected(subquery));
         let never_null = |bound: BoundColumn| {
             self.facts.definition(bound).is_some_and(|column| !column.nullable)
@@ -440,7 +440,7 @@ impl Finder<'_> {
         }
     }
 
-    /// The pieces between the parentheses of `column IN (..)`.
+    /// The tokens between the parentheses of `column IN (..)`.
     fn subquery_behind(&self, column: &Expr) -> Option<Range<usize>> {
         let last = match column {
             Expr::Identifier(ident) => ident,
@@ -453,7 +453,7 @@ impl Finder<'_> {
         opens.then(|| open + 1..self.pieces.behind_parenthesis(open) - 1)
     }
 
-    /// A name inside of subqueries that names something around them.
+    /// Marks the enclosing IN subqueries as correlated if this name refers outside them.
     fn look_at_name(&mut self, expr: &Expr) {
         let (Some(first), Some(scope)) = (self.chosen.first(), self.open.last().copied()) else {
             return;
@@ -469,7 +469,7 @@ impl Finder<'_> {
         }
     }
 
-    /// Keeps it where each shard can say which of its rows are chosen.
+    /// Records the subquery as a filter if each shard can evaluate it locally.
     fn keep_chosen(&mut self, chosen: Chosen) {
         let facts = self.facts;
         let outer = chosen.column.instance;
@@ -505,7 +505,7 @@ impl Finder<'_> {
     }
 }
 
-/// Whether rows that are alike give a query rows that are alike, and nothing else.
+/// Whether duplicate input rows can only produce duplicate output rows.
 fn gives_plain_rows(query: &Query) -> bool {
     let SetExpr::Select(select) = query.body.as_ref() else { return false };
     let ungrouped =
@@ -517,7 +517,7 @@ fn gives_plain_rows(query: &Query) -> bool {
         && select.projection.walk(&mut Aggregates).is_continue()
 }
 
-/// Whether EXISTS is false of a subquery whose tables have no rows for it.
+/// Whether EXISTS is false when the subquery's tables have no matching rows.
 fn says_nothing_without_rows(query: &Query) -> bool {
     let SetExpr::Select(select) = query.body.as_ref() else { return false };
     let grouped = matches!(&select.group_by, GroupByExpr::Expressions(keys, _) if !keys.is_empty());

@@ -1,5 +1,5 @@
-//! Subqueries that give one value, or a list of groups, and speak of no row around them: they are answered first, as
-//! statements of their own, so that the rest can be planned with their values, and often be merged.
+//! Uncorrelated subqueries that return a scalar or a list of groups. They run first, as separate
+//! statements; the rest is then planned with their values and can often be merged.
 
 use crate::{
     bind::{self, Facts, column_index},
@@ -9,21 +9,21 @@ use crate::{
 use shardline_model::catalog::Catalog;
 use std::ops::Range;
 
-/// Most of them in one statement.
+/// Maximum number of subqueries evaluated in advance per statement.
 const FIRST_MAX: usize = 8;
 
-/// One of them.
+/// An uncorrelated subquery to evaluate in advance.
 #[derive(Debug)]
 pub(super) struct First {
-    /// Where it stands, with its parentheses.
+    /// Its token range, including the parentheses.
     pub(super) pieces: Range<usize>,
-    /// Behind IN.
+    /// Whether it follows IN rather than a comparison operator.
     pub(super) is_list: bool,
 }
 
-/// Those of a statement, in the order of its text.
+/// Finds a statement's uncorrelated subqueries, in textual order.
 pub(super) fn queries(pieces: &Pieces<'_>, facts: &Facts, catalog: &Catalog) -> Vec<First> {
-    // WITH gives names to what they may read.
+    // A subquery may read a CTE defined outside it.
     if (0..pieces.len()).any(|index| pieces.is_word(index, "WITH")) {
         return Vec::new();
     }
@@ -44,9 +44,9 @@ pub(super) fn queries(pieces: &Pieces<'_>, facts: &Facts, catalog: &Catalog) -> 
         let opens = pieces.is(index, TokenKind::LeftParen) && pieces.is_word(index + 1, "SELECT");
         if opens && (compares || pieces.is_word(index - 1, "IN")) {
             let end = pieces.behind_parenthesis(index);
-            // Keys of plain ones are looked up as the rows are brought.
+            // Ungrouped IN subqueries become semi-join filters during the fetch instead.
             let groups = (index..end).any(|at| pieces.is_word(at, "GROUP"));
-            // What is computed from a quotient needs digits that its text does not have.
+            // Arithmetic on a quotient needs more digits than its text form has.
             let is_operand = matches!(pieces.text(end), b"*" | b"/" | b"+" | b"-" | b"%")
                 || pieces.is_any_word(end, &["DIV", "MOD"]);
             let divides =
@@ -65,7 +65,7 @@ pub(super) fn queries(pieces: &Pieces<'_>, facts: &Facts, catalog: &Catalog) -> 
     found
 }
 
-/// Whether a query names no column of the tables around it.
+/// Whether a subquery is uncorrelated.
 fn stands_alone(
     pieces: &Pieces<'_>,
     query: Range<usize>,

@@ -1,20 +1,20 @@
-//! Rows that are brought to one server are locked where they are.
+//! Locking of fetched rows, which happens on the shards that store them.
 
 use crate::parse::{Pieces, locking_clause};
 
-/// How the rows are locked that are read.
+/// The lock that a fetch takes on its rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Lock {
-    /// By a write that changes them.
+    /// Exclusive lock, for the target table of a write.
     Update,
-    /// By a write that looks at them.
+    /// Shared lock, for a table that a write only reads.
     Share,
-    /// As a query says.
+    /// The query's own locking clause.
     Asked(Box<str>),
 }
 
 impl Lock {
-    /// What a query asks for, whichever of its levels says so: the strongest for all.
+    /// The strongest locking clause at any level of a query; it is applied to all tables.
     pub(super) fn of_query(pieces: &Pieces<'_>) -> Option<Self> {
         let clauses = (0..pieces.len()).map(|index| (index, locking_clause(pieces, index)));
         let (start, length) = clauses

@@ -1,5 +1,5 @@
-//! What the rows beside a table's rows say of those: where a shard has every row of another table that a row can be
-//! joined with, only rows matter there whose partner meets the conditions on that other table.
+//! Semi-join pushdown: if a shard stores every row of another table that a row can join with, it
+//! returns only the rows whose join partner passes that table's filters.
 
 use super::{filter::Filter, find::Found, render::Written};
 use crate::{bind::Facts, conjunct::KeySlot};
@@ -9,32 +9,32 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// How far it is looked, from table to table.
+/// Maximum length of a chain of semi-joins.
 const DEPTH_MAX: usize = 3;
-/// In statements of more tables it is not looked at all: the ways between them are too many.
+/// Statements with more tables are skipped: they have too many join paths.
 const TABLES_MAX: usize = 16;
 
-/// A table beside another one, which has conditions or is beside one that has.
+/// A semi-join with a local table that has filters or semi-joins of its own.
 #[derive(Debug)]
 pub(super) struct Near {
     table: Arc<Table>,
-    /// Columns that are equal: of the other table, and of this one.
+    /// Equal columns, as (outer table's column, `table`'s column).
     on: Vec<(usize, usize)>,
     filters: Vec<Filter>,
     near: Vec<Near>,
 }
 
 impl Near {
-    /// Those of one reference to a table.
+    /// Finds the semi-joins for one table reference.
     pub(super) fn of(facts: &Facts, found: &Found, instance: usize) -> Vec<Near> {
-        // The partners would be those of now.
+        // A FOR SYSTEM_TIME read would be joined with current rows.
         match facts.instances.len() <= TABLES_MAX && !facts.reads_past {
             true => Self::beside(facts, found, &mut vec![instance]),
             false => Vec::new(),
         }
     }
 
-    /// Those of the last on a way; none is twice on it.
+    /// Finds the semi-joins for the last reference on the path `way`, without cycles.
     fn beside(facts: &Facts, found: &Found, way: &mut Vec<usize>) -> Vec<Near> {
         let Some(&instance) = way.last().filter(|_| way.len() <= DEPTH_MAX) else {
             return Vec::new();
@@ -61,7 +61,7 @@ impl Near {
         all
     }
 
-    /// The condition on a row of `of`, whose columns need no table's name where it stands.
+    /// Renders the condition on a row of `of`, with unqualified column names.
     pub(super) fn sql(&self, of: &Table, written: &Written<'_>) -> Option<Vec<u8>> {
         let names = |table: &Table, columns: Vec<usize>| {
             let names = columns.into_iter().map(|column| table.columns.get(column));
@@ -83,7 +83,7 @@ impl Near {
     }
 }
 
-/// Whether each shard has, for its rows of the one table, all rows of the other that they are joined with.
+/// Whether each shard stores all rows of `other` that join with its rows of `one`.
 fn is_beside(facts: &Facts, one: usize, other: usize) -> bool {
     let kind = |instance: usize| facts.instances[instance].table.as_ref().map(|table| &table.kind);
     match (kind(one), kind(other)) {

@@ -1,19 +1,19 @@
-//! The text of a condition, with the values of one execution. It names the table's columns
-//! alone, since it stands in a query of nothing else.
+//! Renders a filter as SQL with the values of one execution. Column names are unqualified, because
+//! the fetch query reads a single table.
 
 use super::filter::Filter;
 use crate::{conjunct::ValueRef, route::Values, splice::write_literal};
 use shardline_model::{catalog::Table, sql::quote_identifier};
 
-/// What an execution has for its conditions.
+/// The inputs for rendering filters in one execution.
 pub(super) struct Written<'a> {
     pub(super) values: &'a Values<'a>,
-    /// Those of [`super::ComputeForm::texts`].
+    /// The SQL text of each range in [`super::ComputeForm::texts`].
     pub(super) texts: &'a [Vec<u8>],
 }
 
 impl Filter {
-    /// None when a value is not there.
+    /// Renders the filter; `None` if a value is missing.
     pub(super) fn sql(&self, table: &Table, written: &Written<'_>) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         self.write(table, written, &mut text)?;
@@ -106,7 +106,7 @@ impl Filter {
     }
 }
 
-/// A literal as the client wrote it, or a parameter's value.
+/// Appends a literal as the client wrote it, or a parameter's value.
 fn write_value(value: ValueRef, values: &Values<'_>, text: &mut Vec<u8>) -> Option<()> {
     let (negative, bytes) = match value {
         ValueRef::Null => (false, b"NULL".to_vec()),

@@ -1,5 +1,5 @@
-//! `MATCH (..) AGAINST (..)`: a temporary table has no FULLTEXT key, so that the shards search, and each row comes with
-//! their answer in a column that nobody sees.
+//! Pushdown of `MATCH (..) AGAINST (..)`. Temporary tables have no FULLTEXT indexes, so the shards
+//! run the search, and each row's relevance is stored in an invisible column.
 
 use super::{Brought, ComputeForm};
 use crate::{
@@ -11,28 +11,28 @@ use crate::{
 };
 use shardline_model::sql::quote_identifier;
 
-/// Each search becomes a column of a temporary table, and no table has more columns.
+/// Maximum number of searches: each needs a column, and a table has at most this many.
 const SEARCHES_MAX: usize = 4_096;
 
-/// One search in one table.
+/// One full-text search on one table.
 #[derive(Debug)]
 pub(super) struct Search {
-    /// The column that has its answer.
+    /// Name of the column that stores the relevance.
     pub(super) column: String,
-    /// Those that are searched, as a list.
+    /// The searched columns, as an SQL list.
     pub(super) within: String,
-    /// The place in [`ComputeForm::texts`] of what stands behind AGAINST.
+    /// Index in [`ComputeForm::texts`] of the AGAINST argument.
     pub(super) against: usize,
 }
 
 impl ComputeForm {
     pub(super) fn search_on_shards(&mut self, pieces: &Pieces<'_>) {
-        // In the order of a union a server searches the rows of the result.
+        // In the ORDER BY of a UNION, MATCH searches the result rows.
         for start in (0..shape::order_of_union(pieces).unwrap_or(pieces.len()))
             .filter(|at| pieces.is_word(*at, "MATCH"))
             .take(SEARCHES_MAX)
         {
-            // What is left as it is, the server refuses.
+            // The server rejects any call that is not rewritten.
             self.search_at(pieces, start);
         }
     }
@@ -45,13 +45,13 @@ impl ComputeForm {
         let has_them = |brought: &Brought, table: &str| {
             brought.table.name == table && call.fits(&brought.table)
         };
-        // Finding the nearest table reads the whole statement, so it is done only if there is a choice.
+        // Finding the nearest table scans the whole statement, so do it only if ambiguous.
         let is_open = self.tables.iter().filter(|brought| call.fits(&brought.table)).count() > 1;
         let is_fetched = |table: &str| self.tables.iter().any(|brought| has_them(brought, table));
         let meant = is_open.then(|| call.table(pieces, is_fetched)).flatten();
         let column = format!("_shardline_match_{start}");
         let within = call.columns();
-        // Where no query names the table, a change of rows does.
+        // If no SELECT names the table, the enclosing write does.
         let is_meant = |brought: &&mut Brought| {
             has_them(brought, meant.as_deref().unwrap_or(&brought.table.name))
         };
@@ -65,7 +65,7 @@ impl ComputeForm {
         self.texts.push(call.against.clone());
         let qualifier =
             call.qualifier.as_ref().map(|name| quote_identifier(name) + ".").unwrap_or_default();
-        // Nothing is found in the NULLs of an outer join.
+        // A NULL-extended row of an outer join has relevance 0.
         let text = format!("IFNULL({qualifier}{column}, 0e0)").into_bytes();
         self.edits.push(Edit { pieces: start..call.against.end + 1, text });
         Some(())

@@ -1,19 +1,19 @@
-//! WITH ROLLUP over merged groups: they are grouped once more by the same keys, and each aggregate becomes the one that adds
-//! its values up. So totals, and their places among the rows, are a server's.
+//! WITH ROLLUP over merged groups: one server regroups them by the same keys and re-aggregates each
+//! aggregate, so the super-aggregate rows and their positions match a single server's.
 
 use super::Writer;
 use crate::planner::scatter::item::{Aggregate, AggregateFunction, column_at};
 use std::ops::Range;
 
-/// The functions that may be keys. Long texts and constants are other values in a grouping with totals than in one without.
+/// Functions allowed as keys. Long strings and constants change value under WITH ROLLUP.
 const PERIODS: &[&str] = &["YEAR", "QUARTER", "MONTH", "WEEK", "YEARWEEK", "DAY", "DATE", "HOUR"];
 
 impl Writer<'_> {
-    /// The clause; None where servers answer by the way that they have chosen.
+    /// Renders `GROUP BY .. WITH ROLLUP`; `None` if the result depends on the server's plan.
     pub(super) fn with_rollup(&mut self) -> Option<Vec<u8>> {
         let shape = &self.form.shape;
         let divides = shape.items.iter().cloned().flatten().any(|at| self.pieces.text(at) == b"/");
-        // Sums of quotients have digits that their columns lack.
+        // Sums of quotients have more digits than their columns store.
         if shape.having.is_some() || shape.distinct || divides {
             return None;
         }
@@ -30,7 +30,7 @@ impl Writer<'_> {
         Some([b" GROUP BY ", columns.join(b", ".as_slice()).as_slice(), b" WITH ROLLUP"].concat())
     }
 
-    /// What stands for the aggregate `call`; None where groups do not add up to it.
+    /// The expression that re-aggregates `call`; `None` if it cannot be computed from groups.
     pub(super) fn total(&mut self, aggregate: &Aggregate, call: Range<usize>) -> Option<Vec<u8>> {
         use AggregateFunction::{Average, Bits, Concatenation, Count, Dispersion, Max, Min, Sum};
         if aggregate.counts_values_once() {

@@ -1,4 +1,4 @@
-//! An INSERT for one execution: ids first, then the shard of every row, then the texts.
+//! Binds an INSERT for one execution: assigns ids, routes each row, then renders the SQL.
 
 use crate::{
     lexer::{Lexer, SqlMode},
@@ -22,7 +22,7 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-/// The plan of one execution.
+/// Builds the plan for one execution.
 pub(crate) fn bind(
     form: &InsertForm,
     input: &BindInput<'_>,
@@ -47,7 +47,7 @@ pub(crate) fn bind(
     let alone = placed.keys().next().copied().filter(|_| placed.len() == 1 && can_be_one);
     if let Some(shard) = one_row.or(alone) {
         check_others(form, values, input.catalog, shard)?;
-        // With its id the text is another one each time, and not worth preparing.
+        // A generated id makes the SQL differ every time, so it is not worth preparing.
         let replaces_parameter = edits.iter().any(|edit| !edit.pieces.is_empty())
             || (!edits.is_empty() && !form.returning && values.params.iter().all(is_short_text));
         let sql = editor.single(edits, replaces_parameter).map_err(BindError::Refused)?;
@@ -62,7 +62,7 @@ pub(crate) fn bind(
     if form.sets_id && (placed.len() > 1 || !form.indexes.is_empty()) {
         return refused(
             "LAST_INSERT_ID(expr) depends on the order of the rows",
-            "insert the rows one by one",
+            "insert one row per statement",
         );
     }
     let affected = match form.table.kind {
@@ -70,7 +70,7 @@ pub(crate) fn bind(
         TableKind::Sharded(_) | TableKind::Single { .. } => Affected::Sum,
     };
     let pieces = editor.pieces().map_err(BindError::Refused)?;
-    // Ids that stand behind the last value are none of it.
+    // An id appended after a row's last value is not part of that value.
     let replaced = edits.iter().filter(|edit| !edit.pieces.is_empty()).cloned().collect();
     let each = editor.splicer(&pieces, replaced, true);
     let splicer = editor.splicer(&pieces, edits, true);
@@ -89,12 +89,12 @@ pub(crate) fn bind(
             format!("broadcast table {} has a copy on every shard", form.table.name)
         }
         Affected::Sum if placed.len() == 1 && taken.is_some() => {
-            "it is asked which ids its rows have taken".into()
+            "a follow-up query must find which generated ids were used".into()
         }
         Affected::Sum if placed.len() == 1 => {
-            format!("global indexes of {} change with its rows", form.table.name)
+            format!("global indexes of {} must be updated", form.table.name)
         }
-        Affected::Sum => format!("the rows of {} belong to several shards", form.table.name),
+        Affected::Sum => format!("the rows of {} belong to multiple shards", form.table.name),
     };
     let numbered = |rows: Vec<usize>| rows.into_iter().map(|row| row as u64 + 1).collect();
     Ok(Plan::Write(Write {
@@ -111,7 +111,7 @@ pub(crate) fn bind(
     }))
 }
 
-/// Whether a value is the same as a literal, and no burden to a statement's text.
+/// Whether a parameter is short and keeps its meaning when inlined as a literal.
 fn is_short_text(value: &Literal<'_>) -> bool {
     const BYTES_MAX: usize = 4_096;
     match value {
@@ -135,27 +135,27 @@ fn check_others(
         Destination::Anywhere => Ok(()),
         Destination::One(other) if other == shard => Ok(()),
         _ => refused(
-            "the subqueries of this INSERT read other shards than the one that it writes",
-            "read the values first and INSERT them as literals",
+            "a subquery of this INSERT reads a shard other than the target shard",
+            "SELECT the values first, then INSERT them as literals",
         ),
     }
 }
 
 fn check_several(form: &InsertForm) -> Result<(), BindError> {
     if form.returning {
-        return refused("RETURNING would come from each shard", "insert the rows one by one");
+        return refused("RETURNING spans multiple shards", "insert one row per statement");
     }
     functions::assigned_once(form.traits.assigns_variables).map_err(BindError::Refused)?;
     if form.others != crate::route::Route::default() {
         return refused(
-            "an INSERT into several shards has subqueries",
-            "read the values first and INSERT them as literals",
+            "a cross-shard INSERT contains subqueries",
+            "SELECT the values first, then INSERT them as literals",
         );
     }
     Ok(())
 }
 
-/// The rows of each shard.
+/// Groups the row indexes by target shard.
 fn place(
     form: &InsertForm,
     catalog: &Catalog,
@@ -183,7 +183,7 @@ fn place(
     Ok(placed)
 }
 
-/// The shard of a sharded table's only row, found without a map.
+/// Fast path: routes a single-row INSERT into a sharded table without building a map.
 fn place_one(
     form: &InsertForm,
     catalog: &Catalog,
@@ -196,7 +196,7 @@ fn place_one(
     owner(form, group_of(sharding, catalog)?, values, 0, row, ids.first()).map(Some)
 }
 
-/// The group of a sharded table.
+/// The colocation group of a sharded table.
 pub(crate) fn group_of<'c>(
     sharding: &Sharding,
     catalog: &'c Catalog,
@@ -205,7 +205,7 @@ pub(crate) fn group_of<'c>(
     group.ok_or_else(|| Refusal::not_supported("the table's placement is missing", "retry"))
 }
 
-/// The shard of one row.
+/// The shard that owns one row.
 fn owner(
     form: &InsertForm,
     group: &ColocationGroup,
@@ -219,12 +219,12 @@ fn owner(
     owner.ok_or_else(|| no_owner(&form.table.name, &format!("row {}", number + 1)))
 }
 
-/// The key of a row is in no range and no list.
+/// The error for a row whose shard key matches no range or list value.
 pub(crate) fn no_owner(table: &str, row: &str) -> Refusal {
     Refusal::new(
         1526,
-        format!("Table '{table}' has no shard for the key of {row}"),
-        "add a range or a list of values (or DEFAULT) for it to the table's placement",
+        format!("Table '{table}' has no shard for the shard key value of {row}"),
+        "add a matching range, list value or DEFAULT to the table's placement",
     )
 }
 
@@ -258,17 +258,17 @@ fn key_part(
     match place.position.and_then(|p| row.values.get(p)).map(|(_, source)| source) {
         Some(Source::Expression) => Err(Refusal::not_supported(
             format!("the value of shard key column '{column}' is an expression"),
-            "give it as a literal or a parameter",
+            "use a literal or a parameter",
         )),
         Some(Source::Value(value)) => match values.get(*value) {
             Some(literal) => store(key_type, &literal, column),
-            None => Err(inexact(column, "the value is not understood")),
+            None => Err(inexact(column, "the value cannot be parsed")),
         },
         Some(Source::Default) | None => default_part(place, key_type, column, values.mode),
     }
 }
 
-/// What a column of the shard key gets that is left out.
+/// The key value of a shard key column that the statement omits.
 pub(crate) fn default_part(
     place: &ColumnPlace,
     key_type: &KeyType,
@@ -279,13 +279,13 @@ pub(crate) fn default_part(
         return Err(Refusal::new(
             1364,
             format!("Field '{column}' doesn't have a default value"),
-            "give the shard key column a value",
+            "specify a value for the shard key column",
         ));
     };
     // The server prints defaults with backslash escapes whatever the session's mode.
     let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
     let sql = default.text.as_bytes();
-    // MySQL prints texts without quotes.
+    // MySQL prints string defaults without quotes.
     let is_sql =
         mode.is_mariadb() || matches!(key_type, KeyType::Integer { .. } | KeyType::Decimal { .. });
     let literal = Lexer::tokenize(sql, mode).ok().filter(|_| is_sql).and_then(|tokens| {
@@ -304,12 +304,12 @@ pub(crate) fn default_part(
     literal.unwrap_or_else(|| {
         Err(Refusal::not_supported(
             format!("the default of shard key column '{column}' is not a literal"),
-            "give the column a value in the statement",
+            "specify a value for the column",
         ))
     })
 }
 
-/// A value of the shard key as it is stored.
+/// Converts a literal to the canonical value that a shard key column would store.
 pub(crate) fn store(
     key_type: &KeyType,
     literal: &Literal<'_>,
@@ -319,7 +319,7 @@ pub(crate) fn store(
         KeyError::Null => Refusal::new(
             1048,
             format!("Column '{column}' cannot be null"),
-            "a shard key column needs a value",
+            "specify a non-NULL value for the shard key column",
         ),
         KeyError::Inexact { .. } => inexact(column, &error.to_string()),
     })
@@ -327,15 +327,15 @@ pub(crate) fn store(
 
 fn inexact(column: &str, why: &str) -> Refusal {
     Refusal::not_supported(
-        format!("the shard of this row is not certain: for shard key column '{column}', {why}"),
-        "give the value in the column's own type and range",
+        format!("cannot determine the row's shard from shard key column '{column}': {why}"),
+        "use a value of the column's type and within its range",
     )
 }
 
-/// Whether a shard would say otherwise of a row because it gets that one alone: in modes that are not strict, servers
-/// refuse a NULL where none may be in a single row of VALUES, and change it in several ones and in those of a query.
+/// Whether a row behaves differently when sent alone. In non-strict modes, a NULL for a NOT NULL
+/// column is an error in a single-row INSERT, but is coerced in a multi-row one or from a SELECT.
 fn differs_alone(form: &InsertForm, pieces: &Pieces<'_>, row: &Row, values: &Values<'_>) -> bool {
-    // A query does not see the row's other values.
+    // A SELECT cannot reference the row's other values.
     let is_column =
         |at| pieces.identifier(at).is_some_and(|name| form.table.column(&name).is_some());
     let can_be_query =
@@ -350,7 +350,7 @@ fn differs_alone(form: &InsertForm, pieces: &Pieces<'_>, row: &Row, values: &Val
         && row.values.iter().all(|(_, source)| *source != Source::Default)
 }
 
-/// Head, the shard's rows, tail.
+/// Renders the INSERT for one shard: the head, that shard's rows, and the tail.
 fn part(
     form: &InsertForm,
     pieces: &Pieces<'_>,

@@ -1,4 +1,4 @@
-//! The AUTO_INCREMENT column of new rows: what each gets, how that is written, and what the client is told.
+//! AUTO_INCREMENT for INSERT: assigns ids, splices them into the SQL, and picks the insert id.
 
 use super::{ColumnPlace, InsertForm, Layout, Row, bind::refused, known, read::Source};
 use crate::{
@@ -14,12 +14,12 @@ use shardline_model::{
 };
 use smallvec::SmallVec;
 
-/// What a row's AUTO_INCREMENT column gets.
+/// The value of a row's AUTO_INCREMENT column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RowId {
-    /// A new one from the sequence.
+    /// Generated from the cluster's sequence.
     Generated(u64),
-    /// What the statement says.
+    /// Specified by the statement.
     Explicit(i128),
 }
 
@@ -32,7 +32,7 @@ impl RowId {
     }
 }
 
-/// The ids of rows; one is kept in place.
+/// The ids of a statement's rows; a single id is stored inline.
 pub(crate) type RowIds = SmallVec<[RowId; 1]>;
 
 /// The id of every row; empty when the table has no AUTO_INCREMENT column.
@@ -58,9 +58,10 @@ pub(crate) fn row_ids(
         let column = &form.table.columns[auto.column].name;
         return refused(
             format!(
-                "an explicit value for '{column}', whose uniqueness over the shards only the cluster's sequence keeps"
+                "cannot insert an explicit value into '{column}': only generated values are \
+                 guaranteed unique across shards"
             ),
-            "leave the column out, or SET shardline_allow_explicit_ids = 1 and vouch for unique values",
+            "omit the column, or SET shardline_allow_explicit_ids = 1 and use unique values",
         );
     }
     if generated == 0 {
@@ -81,7 +82,7 @@ pub(crate) fn row_ids(
     Ok(ids)
 }
 
-/// In a mode that is not strict each shard would store the highest value of the type instead of a higher one.
+/// Refuses an id too large for the column; non-strict shards would each store the maximum.
 fn check_room(column: &Column, id: u64) -> Result<(), BindError> {
     let widths = [("int", 31), ("mediumint", 23), ("smallint", 15), ("tinyint", 7)];
     let bits = widths
@@ -94,11 +95,11 @@ fn check_room(column: &Column, id: u64) -> Result<(), BindError> {
     Err(BindError::Refused(Refusal::new(
         167,
         format!("Out of range value for column '{}' at row 1", column.name),
-        "its generated numbers are used up: give it a wider type",
+        "the AUTO_INCREMENT values are exhausted; change the column to a wider type",
     )))
 }
 
-/// The id that a row names; None when the sequence gives one.
+/// The id that a row specifies; `None` if it must be generated.
 fn explicit_id(
     form: &InsertForm,
     row: &Row,
@@ -117,8 +118,8 @@ fn explicit_id(
         Some(Literal::Text(text)) if text.parse::<i128>().is_ok() => text.parse().unwrap_or(0),
         _ => {
             return refused(
-                format!("the value of AUTO_INCREMENT column '{column}' is not a plain number"),
-                "give an integer literal, NULL or DEFAULT",
+                format!("the value of AUTO_INCREMENT column '{column}' is not an integer literal"),
+                "use an integer literal, NULL or DEFAULT",
             );
         }
     };
@@ -143,7 +144,7 @@ pub(super) fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
     match ids.last() {
         Some(RowId::Explicit(last)) => {
             let high = ids.iter().filter_map(RowId::explicit).max().unwrap_or(0);
-            // A server tells a negative one as the same 64 bits.
+            // A server reports a negative id as the same 64 bits, unsigned.
             InsertId::Explicit {
                 shown: *last as u64,
                 high,
@@ -155,7 +156,7 @@ pub(super) fn insert_id(form: &InsertForm, ids: &[RowId]) -> InsertId {
     }
 }
 
-/// The edits that put generated ids into the text.
+/// The edits that splice generated ids into the SQL text.
 pub(super) fn id_edits(form: &InsertForm, ids: &[RowId]) -> Vec<Edit> {
     let Some(auto) = &form.auto else { return Vec::new() };
     let mut edits = Vec::new();
@@ -218,7 +219,7 @@ fn added_column(form: &InsertForm, auto: &ColumnPlace) -> Edit {
     }
 }
 
-/// See [`Write::taken`](crate::plan::Write::taken). Of one row a server tells it.
+/// See [`Write::taken`](crate::plan::Write::taken). For one row, the server reports the id.
 pub(super) fn taken(form: &InsertForm, id: InsertId) -> Option<String> {
     let InsertId::Offered { first, count, .. } = id else { return None };
     let is_plain =

@@ -1,4 +1,4 @@
-//! The rows of global indexes that come with new rows of their table, where the statement tells their values.
+//! Global index maintenance for INSERT, when the indexed values are known from the statement.
 
 use super::{ColumnPlace, InsertForm, Row, bind::store, ids::RowId, told};
 use crate::{
@@ -17,20 +17,20 @@ use shardline_model::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A global index of the table that gets rows.
+/// A global index of the INSERT's target table.
 #[derive(Debug)]
 pub(crate) struct IndexedBy {
     index: Arc<GlobalIndex>,
-    /// The table that holds it.
+    /// The table that stores the index.
     pub(crate) own: Arc<Table>,
-    /// Where the values of its columns are, the indexed ones first.
+    /// The source of each index column's value, indexed columns first.
     places: Vec<ColumnPlace>,
     /// The types of the indexed columns.
     key_types: Vec<KeyType>,
 }
 
 impl IndexedBy {
-    /// Those of a table; None when one of them is not understood.
+    /// Collects a table's global indexes; `None` if one cannot be resolved.
     pub(super) fn all(
         catalog: &Catalog,
         table: &Table,
@@ -45,10 +45,10 @@ impl IndexedBy {
         catalog.global_indexes_of(table.id).map(of).collect()
     }
 
-    /// What is written into it beside the new rows. `splicer` has the edits that give rows their ids.
+    /// Builds the index's INSERTs for the new rows. `splicer` has the generated-id edits.
     ///
     /// # Errors
-    /// A value is not told by the statement.
+    /// A value cannot be determined from the statement.
     pub(super) fn rows(
         &self,
         form: &InsertForm,
@@ -57,7 +57,8 @@ impl IndexedBy {
         catalog: &Catalog,
         splicer: &Splicer<'_>,
     ) -> Result<IndexRows, Refusal> {
-        let group = self.own.group(catalog).ok_or_else(|| self.untold("its place is missing"))?;
+        let group =
+            self.own.group(catalog).ok_or_else(|| self.untold("the placement is missing"))?;
         let names: Vec<String> = self.index.pairs().map(|(_, n)| quote_identifier(&n)).collect();
         let head = format!(
             "INSERT INTO {}.{} ({}) VALUES ",
@@ -70,7 +71,7 @@ impl IndexedBy {
             let id = ids.get(number);
             let Some(key) = self.key(form, row, values, id)? else { continue };
             let owner = group.placement.owner(&key, &self.key_types);
-            let owner = owner.ok_or_else(|| self.untold("no shard has the row's value"))?;
+            let owner = owner.ok_or_else(|| self.untold("no shard owns the row's value"))?;
             let sql = parts.entry(owner).or_insert_with(|| head.clone().into_bytes());
             let mut separator = if sql.len() > head.len() { &b",("[..] } else { b"(" };
             for place in &self.places {
@@ -84,7 +85,7 @@ impl IndexedBy {
                     (Literal::Integer(id), None) => {
                         sql.extend_from_slice(id.to_string().as_bytes());
                     }
-                    (_, None) => return Err(self.untold("a value is left out")),
+                    (_, None) => return Err(self.untold("a value is omitted")),
                 }
             }
             sql.push(b')');
@@ -93,7 +94,7 @@ impl IndexedBy {
         Ok(IndexRows { index: self.index.name.clone(), parts })
     }
 
-    /// Which rows of it an execution writes.
+    /// The index rows that one execution writes.
     pub(crate) fn touched(
         &self,
         form: &InsertForm,
@@ -104,7 +105,7 @@ impl IndexedBy {
         TouchedRows::of_table(&self.own, self.keys(form, values, ids), &self.key_types, catalog)
     }
 
-    /// Whether an execution may write rows of it that are on their way.
+    /// Whether an execution may write index rows that belong to the move `one`.
     pub(crate) fn meets(
         &self,
         form: &InsertForm,
@@ -124,7 +125,7 @@ impl IndexedBy {
         Some(keys.collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
-    /// By what a row is found; None where it has a NULL and is not in the index.
+    /// A row's index key; `None` if it contains NULL, so that the row is not indexed.
     fn key(
         &self,
         form: &InsertForm,
@@ -137,8 +138,8 @@ impl IndexedBy {
             let column = &form.table.columns[place.column];
             match self.literal(form, row, place, values, id)? {
                 Literal::Null if column.nullable => return Ok(None),
-                // Modes that are not strict store something else.
-                Literal::Null => return Err(self.untold("a value is NULL where none may be")),
+                // Non-strict modes would store a different value.
+                Literal::Null => return Err(self.untold("NULL is given for a NOT NULL column")),
                 literal => key.push(store(key_type, &literal, &column.name)?),
             }
         }
@@ -161,11 +162,11 @@ impl IndexedBy {
         told(&form.table, row, place, values).map_err(|why| self.untold(why))
     }
 
-    /// The rows are then brought together, where a server says what they are.
+    /// A refusal that triggers a staged write, in which a server computes the values.
     fn untold(&self, why: &str) -> Refusal {
         Refusal::not_supported(
-            format!("{why}, which the global index '{}' holds", self.index.name),
-            "give its columns literals",
+            format!("{why} for global index '{}'", self.index.name),
+            "use literals for the index's columns",
         )
     }
 }

@@ -1,4 +1,4 @@
-//! The rows that new ones meet by their unique keys, where the statement tells the values.
+//! Finds the existing rows that an INSERT may conflict with, from its unique key values.
 
 use super::{ColumnPlace, Row, listed_columns, place_of, read, told};
 use crate::{
@@ -16,7 +16,7 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// Where the values of unique keys are.
+/// The source of each unique key value in the rows of an INSERT.
 #[derive(Debug)]
 pub(crate) struct Met {
     table: Arc<Table>,
@@ -25,12 +25,12 @@ pub(crate) struct Met {
 }
 
 impl Met {
-    /// None when the text does not say what the rows are.
+    /// Locates the key values; `None` if the SQL text does not determine the conflicting rows.
     pub(super) fn of(pieces: &Pieces<'_>, catalog: &Catalog, table: &Arc<Table>) -> Option<Self> {
         let head = read::head(pieces).filter(|head| !head.query)?;
         let columns = listed_columns(&head, table).ok()?;
         let (layout, rows) = read::body(pieces, &head, columns.len())?;
-        // What gets another row's value is left as it is, and so that row matters too.
+        // IGNORE skips an update that would duplicate another row's key, so that row is needed too.
         let ignores = (1..4).any(|index| pieces.is_word(index, "IGNORE"));
         let keyed = |column: &usize| {
             let name = &table.columns[*column].name;
@@ -54,7 +54,7 @@ impl Met {
         Some(Self { table: table.clone(), rows, keys })
     }
 
-    /// What they meet; None when it may be any row.
+    /// The SQL condition that matches the conflicting rows; `None` if any row may conflict.
     pub(crate) fn condition(&self, values: &Values<'_>) -> Option<String> {
         let mut terms = Vec::new();
         for row in &self.rows {
@@ -68,7 +68,7 @@ impl Met {
         }
     }
 
-    /// What a row of the same key meets: nothing where the key has a NULL or a new number.
+    /// The condition for one row and key; `Some(None)` if the key has a NULL or a generated id.
     fn term(
         &self,
         row: &Row,
@@ -91,7 +91,7 @@ impl Met {
                 return Some(None);
             }
             let value = match (key_type, &literal) {
-                // The server compares it, so its weights need not be cached.
+                // The server does the comparison, so no cached weights are needed.
                 (KeyType::Collated(_, string), Literal::Text(text))
                     if (text.is_ascii() || string.collation.charset() == "utf8mb4")
                         && !text.ends_with(' ')

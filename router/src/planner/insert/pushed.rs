@@ -1,5 +1,5 @@
-//! INSERT ... SELECT that every shard can do for its own rows: the rows of the query come from
-//! one sharded table, and take its shard key along into the same colocation group.
+//! Pushdown of INSERT ... SELECT: each shard copies its own rows if the query reads one sharded
+//! table and preserves its shard key in a table of the same colocation group.
 
 use crate::{
     bind::{Facts, column_parts},
@@ -13,7 +13,7 @@ use crate::{
 use shardline_model::catalog::{Catalog, Table, TableKind};
 use sqlparser::ast::{Expr, Select, SelectItem, SetExpr, Statement};
 
-/// Words of queries whose rows are not those of each shard put together.
+/// Keywords that make a query's result differ from the concatenation of per-shard results.
 const OVER_ROWS: &[&str] = &[
     "LIMIT",
     "OFFSET",
@@ -32,8 +32,8 @@ const OVER_ROWS: &[&str] = &[
     "SQL_CALC_FOUND_ROWS",
 ];
 
-/// Whether it is one. `statement` and `facts` are those of the INSERT, whose first instance is its
-/// table.
+/// Whether the INSERT can be pushed down. `statement` and `facts` describe the whole INSERT, whose
+/// first table reference is the target.
 pub(crate) fn is_pushed(
     pieces: &Pieces<'_>,
     catalog: &Catalog,
@@ -44,7 +44,7 @@ pub(crate) fn is_pushed(
 ) -> bool {
     let Some(sharding) = table.sharding() else { return false };
     let over_rows = (0..pieces.len()).any(|index| pieces.is_any_word(index, OVER_ROWS));
-    // The query itself is the one SELECT of the statement.
+    // The source query must be the statement's only SELECT.
     let row_by_row = functions::locks_all_it_reads(pieces, head.body + 1);
     let moving = !catalog.moves.is_empty() || !catalog.reshards.is_empty();
     if over_rows
@@ -60,7 +60,7 @@ pub(crate) fn is_pushed(
         return false;
     }
     let Some(select) = select_of(statement) else { return false };
-    // Behind the INSERT's own table.
+    // Skip the target table.
     let mut sharded =
         (1..facts.instances.len()).filter(|i| facts.instances[*i].sharding().is_some());
     let (Some(source), None) = (sharded.next(), sharded.next()) else { return false };
@@ -80,7 +80,7 @@ fn select_of(statement: &Statement) -> Option<&Select> {
     }
 }
 
-/// Whether each shard-key column of the table gets that of the source.
+/// Whether each shard key column of the target is assigned the source's matching key column.
 fn takes_key_along(
     pieces: &Pieces<'_>,
     facts: &Facts,
@@ -115,7 +115,7 @@ fn takes_key_along(
             Some(SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) => expr,
             _ => return false,
         };
-        // A star before it would move it.
+        // An earlier `*` would shift the item's position.
         let plain = |item: &SelectItem| {
             matches!(item, SelectItem::UnnamedExpr(_) | SelectItem::ExprWithAlias { .. })
         };
@@ -123,7 +123,7 @@ fn takes_key_along(
     })
 }
 
-/// Whether an expression is a column of an instance.
+/// Whether `item` is exactly `column` of the table reference `source`.
 fn names(pieces: &Pieces<'_>, facts: &Facts, item: &Expr, source: usize, column: usize) -> bool {
     let scope = facts.instances[source].scope;
     let bound = column_parts(item, pieces).and_then(|parts| facts.column(scope, &parts));

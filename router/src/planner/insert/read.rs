@@ -1,4 +1,4 @@
-//! The parts of an INSERT's text: table, column list, rows, tail.
+//! Splits an INSERT's tokens into table, column list, rows and tail.
 
 use crate::{
     conjunct::{ValueRef, piece_value},
@@ -8,17 +8,17 @@ use crate::{
 };
 use std::ops::Range;
 
-/// What stands before the rows.
+/// The part of an INSERT before its rows.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) database: Option<String>,
     pub(crate) table: String,
     pub(crate) columns: Option<Vec<String>>,
-    /// The piece of the closing parenthesis of the column list.
+    /// Token index of the column list's closing parenthesis.
     list_close: Option<usize>,
-    /// VALUES, VALUE, SET, or where the query starts.
+    /// Token index of VALUES, VALUE, SET, or the start of the query.
     pub(super) body: usize,
-    /// INSERT ... SELECT.
+    /// Whether the statement is INSERT ... SELECT.
     pub(crate) query: bool,
     set_form: bool,
 }
@@ -34,7 +34,7 @@ pub(crate) enum Source {
 const MODIFIERS: &[&str] = &["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE"];
 const QUERY: &[&str] = &["SELECT", "WITH", "TABLE"];
 
-/// Reads up to the rows; None when it is no INSERT that is known.
+/// Parses up to the rows; `None` if this form of INSERT is not recognized.
 pub(crate) fn head(pieces: &Pieces<'_>) -> Option<Head> {
     let mut index = 1;
     while pieces.is_any_word(index, MODIFIERS) {
@@ -66,7 +66,7 @@ pub(crate) fn head(pieces: &Pieces<'_>) -> Option<Head> {
     if list {
         let end = pieces.behind_parenthesis(index);
         let names = pieces.split_commas(index + 1..end - 1);
-        // A name may be qualified: its last part is the column's.
+        // A name may be qualified; its last part is the column name.
         let name = |range: Range<usize>| pieces.identifier(range.end.checked_sub(1)?);
         let names = names.into_iter().map(|range| name(range).map(|n| n.into_owned()));
         head.columns = Some(names.collect::<Option<Vec<_>>>()?);
@@ -84,7 +84,6 @@ pub(crate) fn head(pieces: &Pieces<'_>) -> Option<Head> {
     Some(head)
 }
 
-/// Where the assignments of the SET form end.
 fn set_end(pieces: &Pieces<'_>, start: usize) -> usize {
     let mut index = start;
     while index < pieces.len() {
@@ -114,7 +113,7 @@ fn set_columns(pieces: &Pieces<'_>, start: usize) -> Option<Vec<String>> {
     assignments.into_iter().map(name).collect()
 }
 
-/// Reads the rows.
+/// Parses the rows; `None` if they are malformed.
 pub(crate) fn body(pieces: &Pieces<'_>, head: &Head, columns: usize) -> Option<(Layout, Vec<Row>)> {
     let first = head.body + 1;
     let mut rows = Vec::new();
@@ -161,7 +160,6 @@ pub(crate) fn body(pieces: &Pieces<'_>, head: &Head, columns: usize) -> Option<(
     Some((layout, rows))
 }
 
-/// What a value's pieces are.
 fn source(pieces: &Pieces<'_>, range: Range<usize>) -> Source {
     let value = match range.len() {
         1 if pieces.is_word(range.start, "DEFAULT") => return Source::Default,

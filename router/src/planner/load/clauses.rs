@@ -1,4 +1,4 @@
-//! The clauses of LOAD DATA, read from left to right.
+//! Parses the clauses of LOAD DATA, from left to right.
 
 use crate::{
     lexer::{
@@ -15,14 +15,14 @@ use std::ops::Range;
 /// ER_WRONG_FIELD_TERMINATORS.
 const WRONG_SEPARATOR: u16 = 1083;
 
-/// What a field of a line is read into.
+/// The destination of a field: a column or a user variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Item {
     Column(String),
     Variable,
 }
 
-/// The statement's clauses.
+/// The parsed clauses of LOAD DATA.
 #[derive(Debug, Default)]
 pub(super) struct Clauses {
     pub(super) database: Option<String>,
@@ -30,22 +30,22 @@ pub(super) struct Clauses {
     pub(super) file: Vec<u8>,
     pub(super) charset: Option<String>,
     pub(super) format: Format,
-    /// IGNORE n LINES, and where it stands.
+    /// The token range and count of `IGNORE n LINES`.
     pub(super) skipped: Option<(Range<usize>, u64)>,
-    /// The column list, and where its parentheses stand.
+    /// The column list and its token range, including the parentheses.
     pub(super) list: Option<(Range<usize>, Vec<Item>)>,
-    /// Where the column list stands or would stand.
+    /// Token index at which the column list starts, or would start.
     pub(super) list_at: usize,
-    /// Columns of SET.
+    /// The columns assigned by SET.
     pub(super) assigned: Vec<String>,
-    /// REPLACE
+    /// Whether REPLACE is specified.
     pub(super) replaces: bool,
 }
 
-/// Reads them.
+/// Parses the clauses of a LOAD statement.
 ///
 /// # Errors
-/// They are no clauses, or ask for what no shard could do.
+/// The syntax is invalid, or the statement uses an unsupported option.
 pub(super) fn read(pieces: &Pieces<'_>) -> Result<Clauses, Refusal> {
     Reader { pieces, index: 0 }.clauses()
 }
@@ -60,15 +60,15 @@ impl Reader<'_, '_> {
         let mut clauses = Clauses::default();
         if !self.accept(&["LOAD", "DATA"]) {
             return Err(Refusal::not_supported(
-                "only files of lines can be loaded",
-                "LOAD DATA LOCAL INFILE",
+                "LOAD DATA is the only supported LOAD statement",
+                "use LOAD DATA LOCAL INFILE",
             ));
         }
         let _ = self.accept(&["LOW_PRIORITY"]) || self.accept(&["CONCURRENT"]);
         if !self.accept(&["LOCAL"]) {
             return Err(Refusal::not_supported(
-                "LOAD DATA INFILE would read a file of a shard's server",
-                "LOAD DATA LOCAL INFILE reads the client's file",
+                "LOAD DATA INFILE without LOCAL would read a file on a shard's host",
+                "use LOAD DATA LOCAL INFILE to read the file from the client",
             ));
         }
         self.expect(&["INFILE"])?;
@@ -134,13 +134,13 @@ impl Reader<'_, '_> {
         if self.pieces.is(place.start, TokenKind::UserVariable) && place.len() == 1 {
             return Ok(Item::Variable);
         }
-        // A name may be qualified: its last part is the column's.
+        // A name may be qualified; its last part is the column name.
         let name = place.end.checked_sub(1).and_then(|last| self.pieces.identifier(last));
         let name = name.filter(|_| !place.is_empty()).ok_or_else(|| self.unexpected())?;
         Ok(Item::Column(name.into_owned()))
     }
 
-    /// FIELDS and LINES.
+    /// Parses the FIELDS and LINES clauses.
     fn format(&mut self, format: &mut Format) -> Result<(), Refusal> {
         if self.pieces.mode.no_backslash_escapes {
             format.escape = None;
@@ -190,7 +190,7 @@ impl Reader<'_, '_> {
         Ok(name.into_owned())
     }
 
-    /// A string's bytes; `0x09` is one too.
+    /// Parses a string, hexadecimal or bit literal into bytes.
     fn literal(&mut self) -> Result<Vec<u8>, Refusal> {
         let piece = self.pieces.get(self.index).ok_or_else(|| self.unexpected())?;
         let kind = match piece.kind {
@@ -209,7 +209,7 @@ impl Reader<'_, '_> {
         Ok(bytes)
     }
 
-    /// One byte, or none.
+    /// Parses a one-byte literal; `None` if it is empty.
     fn byte(&mut self) -> Result<Option<u8>, Refusal> {
         match self.literal()?.as_slice() {
             [] => Ok(None),
@@ -222,7 +222,7 @@ impl Reader<'_, '_> {
         let rest = self.pieces.sql.get(self.pieces.start_of(self.index)..).unwrap_or_default();
         let near = String::from_utf8_lossy(&rest[..rest.len().min(40)]).into_owned();
         Refusal::syntax(
-            format!("LOAD DATA is not understood near '{near}'"),
+            format!("syntax error in LOAD DATA near '{near}'"),
             "LOAD DATA LOCAL INFILE 'file' INTO TABLE t FIELDS TERMINATED BY ',' LINES TERMINATED BY '\\n' (columns)",
         )
     }
@@ -236,16 +236,16 @@ fn wrong_separator(reason: &str) -> Refusal {
     )
 }
 
-/// Lines must be told apart before a server reads them.
+/// Checks that the proxy can split the file into lines and fields before a server reads it.
 fn check(format: &Format) -> Result<(), Refusal> {
     let refuse = |reason| {
-        Err(Refusal::not_supported(reason, "name what stands between fields and what ends a line"))
+        Err(Refusal::not_supported(reason, "use distinct, non-empty field and line terminators"))
     };
     if format.fields_end.is_empty() {
-        return refuse("fields of fixed widths are not told apart");
+        return refuse("fixed-width fields are not supported");
     }
     if format.lines_end.is_empty() || format.lines_end == format.fields_end {
-        return refuse("lines have no end of their own");
+        return refuse("the line terminator is empty or equals the field terminator");
     }
     Ok(())
 }

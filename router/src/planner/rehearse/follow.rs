@@ -1,5 +1,5 @@
-//! Global indexes that follow a change of rows which shards do by themselves: what the indexes have of these rows is
-//! read before it, and again afterwards.
+//! Global index maintenance for pushed-down UPDATE and DELETE: the indexed columns of the affected
+//! rows are read before the statement and again after it.
 
 use super::{Changed, How, index::Indexed};
 use crate::{
@@ -22,20 +22,20 @@ use shardline_model::{
 };
 use std::{ops::Range, sync::Arc};
 
-/// The indexes of one table that a statement changes.
+/// The global indexes to maintain for the table that a statement modifies.
 #[derive(Debug)]
 pub(crate) struct Following {
     table: Arc<Table>,
     indexes: Vec<Indexed>,
-    /// The table in the statement, with its alias.
+    /// Token range of the table reference, including its alias.
     named: Range<usize>,
     place: WherePlace,
-    /// The rows are there afterwards.
+    /// Whether the rows still exist afterwards (UPDATE rather than DELETE).
     stays: bool,
 }
 
 impl Following {
-    /// None when the same rows would not be found twice.
+    /// Plans the maintenance; `None` if the condition might not select the same rows twice.
     pub(crate) fn of(
         pieces: &Pieces<'_>,
         catalog: &Catalog,
@@ -67,12 +67,12 @@ impl Following {
         })
     }
 
-    /// The tables that hold the indexes.
+    /// The tables that store the indexes.
     pub(crate) fn tables(&self) -> impl Iterator<Item = &Table> {
         self.indexes.iter().map(|index| index.own.as_ref())
     }
 
-    /// What one execution on these shards asks before and after it.
+    /// Builds the queries to run on `shards` before and after one execution.
     pub(crate) fn bind(
         &self,
         shards: &[ShardId],
@@ -111,7 +111,7 @@ impl Following {
 }
 
 impl Follow {
-    /// What is written of the index where it gets and loses these rows. Values are as they came, the indexed ones first.
+    /// The write set for adding or removing these index rows (raw values, indexed columns first).
     pub fn touches<'r, V: AsRef<[u8]> + 'r>(
         &self,
         rows: impl Iterator<Item = &'r [Option<V>]>,
@@ -123,7 +123,7 @@ impl Follow {
             let text = std::str::from_utf8(value).ok();
             let literal = match key_type {
                 KeyType::Binary { .. } => Literal::Bytes(value.into()),
-                // Others have bytes of their own for them.
+                // Non-ASCII characters have different bytes in latin1 than in UTF-8.
                 KeyType::Text { charset, .. }
                     if *charset == KeyCharset::Latin1 && !value.is_ascii() =>
                 {

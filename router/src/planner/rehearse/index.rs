@@ -1,5 +1,5 @@
-//! Global indexes of the tables that a rehearsed write changes: what becomes of their rows follows from the same
-//! two copies as what becomes of the table's own.
+//! Global index maintenance for staged writes: the index changes are derived from the same two
+//! copies as the table's own changes.
 
 use super::{Changed, Copies, How};
 use crate::{
@@ -15,18 +15,18 @@ use shardline_model::{
 };
 use std::sync::Arc;
 
-/// An index of a target.
+/// A global index of a target table.
 #[derive(Debug)]
 pub(super) struct Indexed {
-    /// Which of the targets.
+    /// Position of the indexed table among the targets.
     pub(super) target: usize,
-    /// The table that holds it.
+    /// The table that stores the index.
     pub(super) own: Arc<Table>,
     index: Arc<GlobalIndex>,
 }
 
 impl Indexed {
-    /// Those of all targets.
+    /// Collects the global indexes of all targets.
     pub(super) fn of(catalog: &Catalog, targets: &[Changed]) -> Result<Vec<Self>, Refusal> {
         let mut found = Vec::new();
         if catalog.global_indexes.is_empty() {
@@ -41,7 +41,7 @@ impl Indexed {
         Ok(found)
     }
 
-    /// What becomes of its rows.
+    /// Builds the queries that find the index's row changes.
     pub(super) fn outcome(&self, changed: &Changed, catalog: &Catalog) -> Result<Outcome, Refusal> {
         let table = changed.table.as_ref();
         let all = columns::all(table)?;
@@ -72,7 +72,7 @@ impl Indexed {
         })
     }
 
-    /// How rows of it are written, and the head of a query for them up to the table's name.
+    /// Describes how index rows are written, and returns their query's `SELECT .. FROM ` prefix.
     pub(super) fn followed(
         &self,
         table: &Table,
@@ -84,12 +84,12 @@ impl Indexed {
         Ok((self.written(table, &pairs, catalog)?, format!("SELECT {owner},{values} FROM ")))
     }
 
-    /// How many columns it is of.
+    /// The number of indexed columns.
     pub(super) fn indexed(&self) -> usize {
         self.index.columns.len()
     }
 
-    /// The table's primary key, whose values come behind the indexed ones.
+    /// The base table's primary key columns, which follow the indexed columns.
     pub(super) fn found_by(&self, table: &Table) -> Result<Vec<KeyColumn>, Refusal> {
         let all = columns::all(table)?;
         let primary = primary_key(table).map(|key| key.columns.len()).ok_or_else(missing)?;
@@ -103,14 +103,14 @@ impl Indexed {
             .collect())
     }
 
-    /// The columns of the table that it has, with their names there.
+    /// The base table's columns that the index stores, with their names in the index table.
     fn pairs<'c>(&self, all: &'c [FetchColumn]) -> Result<Vec<(&'c FetchColumn, String)>, Refusal> {
         let source = |name: &str| all.iter().find(|column| same_name(&column.name, name));
         let pairs = self.index.pairs();
         pairs.map(|(name, there)| Ok((source(name).ok_or_else(missing)?, there))).collect()
     }
 
-    /// How its rows are written.
+    /// Describes how index rows are written, without the queries that find the changes.
     fn written(
         &self,
         table: &Table,
@@ -142,7 +142,7 @@ impl Indexed {
         })
     }
 
-    /// The shard of an index row, by the table's columns behind `prefix`.
+    /// SQL expression for an index row's shard, over base columns qualified by `prefix`.
     fn owner(&self, catalog: &Catalog, prefix: &str) -> Result<String, Refusal> {
         let group = self.own.group(catalog).ok_or_else(missing)?;
         let types = self.own.key_types().map_err(|_| missing())?;
@@ -157,7 +157,7 @@ impl Indexed {
         Ok(text + " ELSE -1 END")
     }
 
-    /// Whether a row is in the index.
+    /// SQL condition that a row has an index entry: no indexed column is NULL.
     fn present(&self, prefix: &str) -> String {
         let names = self.index.columns.iter();
         let each: Vec<String> =
@@ -165,7 +165,7 @@ impl Indexed {
         format!("({})", each.join(" AND "))
     }
 
-    /// Whether both copies of a row have the same index row. Values that only compare alike are written anew.
+    /// SQL condition that the index row is unchanged. Values equal only by collation are rewritten.
     fn same(&self, table: &Table, pairs: &[(&FetchColumn, String)]) -> String {
         let each = pairs.iter().map(|(column, _)| {
             let read = |prefix| columns::read(table, column, prefix);
@@ -175,7 +175,7 @@ impl Indexed {
     }
 }
 
-/// The character set of a column of text.
+/// The character set of a string column.
 fn charset(table: &Table, column: &FetchColumn) -> Option<String> {
     let collation = table.column(&column.name)?.collation.as_deref()?;
     collation.split('_').next().map(str::to_owned)
@@ -187,5 +187,5 @@ fn reads(table: &Table, pairs: &[(&FetchColumn, String)], prefix: &str) -> Strin
 }
 
 fn missing() -> Refusal {
-    Refusal::not_supported("the table of a global index is missing", "retry")
+    Refusal::not_supported("the table that stores a global index is missing", "retry")
 }

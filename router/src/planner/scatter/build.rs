@@ -1,4 +1,4 @@
-//! A scatter for one execution: the statement of every shard and the merge.
+//! Builds the scatter for one execution: the per-shard SQL and the merge.
 
 mod target;
 
@@ -25,7 +25,7 @@ use crate::{
 };
 use std::ops::Range;
 
-/// The text for the shards, and how the results become one.
+/// The SQL for the shards, and how their results are merged.
 pub(crate) struct Built<'a> {
     splicer: Splicer<'a>,
     end: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Built<'a> {
 }
 
 impl Built<'_> {
-    /// The text, with these edits before others at the same place.
+    /// Renders the SQL. The edits in `more` precede others at the same position.
     pub(crate) fn text(&self, more: Vec<Edit>) -> Vec<u8> {
         match more.is_empty() {
             true => self.splicer.text(0..self.end),
@@ -41,8 +41,8 @@ impl Built<'_> {
         }
     }
 
-    /// The text with parameters, where they stand in FROM and WHERE, of which no hidden column has a copy, and in LIMIT,
-    /// which is written anew.
+    /// Renders the SQL for preparing, if parameters occur only in FROM and WHERE (which no hidden
+    /// column copies) and in LIMIT (which is rewritten).
     pub(crate) fn prepared(&self, shape: &Shape) -> Option<PreparedPart> {
         let (pieces, all) = (self.splicer.pieces, self.splicer.params?.len());
         let count =
@@ -56,14 +56,14 @@ impl Built<'_> {
     }
 }
 
-/// What an ORDER BY or GROUP BY key stands for.
+/// What an ORDER BY or GROUP BY key refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KeyTarget {
-    /// A select item by number.
+    /// A select item, by index.
     Item(usize),
-    /// A column that a star of the select list stands for.
+    /// A column covered by a `*` in the select list.
     Column(BoundColumn),
-    /// An expression of its own.
+    /// An expression that is not in the select list.
     Expr(Range<usize>),
     /// NULL: no key.
     Nothing,
@@ -78,12 +78,12 @@ struct Builder<'a> {
     /// The session's sql_select_limit, which is the LIMIT of statements without one.
     select_limit: Option<u64>,
     hidden: Vec<Vec<u8>>,
-    /// Hidden columns stand in groups: each is put into MIN, which is valid under
-    /// ONLY_FULL_GROUP_BY and gives a key's own value.
+    /// Whether to wrap hidden columns in MIN, which is valid under ONLY_FULL_GROUP_BY and returns a
+    /// group key's own value.
     in_groups: bool,
-    /// Keys that the shards group by beside the statement's own.
+    /// Subgroup keys, which the shards group by in addition to the statement's own.
     cuts: Vec<Vec<u8>>,
-    /// Select items that the shards compute otherwise.
+    /// Select items that are rewritten for the shards.
     replaced: Vec<Edit>,
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn build<'a>(
     splicer: Splicer<'a>,
     select_limit: Option<u64>,
 ) -> Result<Built<'a>, Refusal> {
-    // Insertions are the aliases of select items, which copies of the items must not have.
+    // Insertions are select-item aliases, which copies of the items must not include.
     let mut splicer = splicer;
     let aliases = splicer.edits.take_insertions();
     let mut builder = Builder {
@@ -125,7 +125,7 @@ impl<'a> Builder<'a> {
         if shape.rollup {
             return refuse(
                 "WITH ROLLUP over several shards is not supported yet",
-                "leave ROLLUP out and add the totals yourself",
+                "remove WITH ROLLUP and compute the totals in the client",
             );
         }
         let aggregates =
@@ -134,7 +134,7 @@ impl<'a> Builder<'a> {
             });
         let order_aggregates =
             shape.order_by.iter().any(|item| has_aggregate(self.pieces, item.expr.clone()));
-        // Without aggregates HAVING is another WHERE, which knows the select list's names.
+        // Without aggregates, HAVING acts as a WHERE that can use select-list aliases.
         let having_aggregates =
             shape.having.iter().any(|having| has_aggregate(self.pieces, having.clone()));
         let keys = shape.group_by.iter().map(|key| self.target(key.clone(), false));
@@ -148,7 +148,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Rows or whole groups: nothing of one row is on two shards.
+    /// Plans the merge of rows or complete groups, where each result row comes from one shard.
     fn merge_rows(&mut self, group: &[KeyTarget]) -> Result<Merge, Refusal> {
         let shape = &self.form.shape;
         let mut merge =
@@ -164,8 +164,8 @@ impl<'a> Builder<'a> {
                     "add the ORDER BY expression to the select list",
                 );
             }
-            // A key of the groups has one value in each; anything else has that of the row
-            // that is shown.
+            // A group key has one value per group; anything else takes the value from the row that
+            // is returned.
             self.in_groups = group.contains(&target);
             if let Some(column) = self.sort_column(&target, true)? {
                 merge.order_by.push(OrderKey { column, descending: item.descending });
@@ -178,8 +178,8 @@ impl<'a> Builder<'a> {
         self.in_groups = false;
         self.limit(&mut merge)?;
         if shape.distinct && !self.hidden.is_empty() && merge.limit != Some(0) {
-            // Texts that are equal may have several weights: a shard that counts these as
-            // rows of their own must neither cut them off nor be the only one to compare.
+            // Equal strings may have different weights. A shard that treats them as distinct rows
+            // must not apply LIMIT, and the merge must deduplicate too.
             if merge.distinct.is_none() {
                 merge.distinct = Some(self.distinct_columns()?);
             }
@@ -204,7 +204,7 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Makes the shards send all rows: without the LIMIT clause and the session's limit.
+    /// Makes the shards return all rows: removes LIMIT and overrides `sql_select_limit`.
     fn all_rows(&mut self, limit: Option<Range<usize>>) {
         self.remove(limit.unwrap_or_default());
         if self.select_limit.is_some() {
@@ -214,13 +214,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// The place behind all clauses but FOR UPDATE and the like.
+    /// The token index after all clauses except the locking clause.
     fn tail(&self) -> usize {
         let end = self.form.shape.end;
         (0..end).find(|&index| locking_clause(self.pieces, index) > 0).unwrap_or(end)
     }
 
-    /// The hidden column of an expression, one for all that need the same.
+    /// Returns the hidden column for an expression, reusing an identical one.
     fn hidden(&mut self, text: Vec<u8>) -> ColumnRef {
         let text = match self.in_groups {
             true => [b"MIN(", text.as_slice(), b")"].concat(),
@@ -243,8 +243,8 @@ impl<'a> Builder<'a> {
             value.and_then(|value| self.values.count(value)).ok_or_else(|| {
                 Refusal::new(
                     1064,
-                    "LIMIT needs whole numbers that are not negative",
-                    "give LIMIT and OFFSET integers",
+                    "LIMIT and OFFSET must be non-negative integers",
+                    "use integer values for LIMIT and OFFSET",
                 )
             })
         };

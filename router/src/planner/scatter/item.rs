@@ -1,5 +1,5 @@
-//! Select items and expressions as far as merging needs to know them: plain columns,
-//! plain aggregates, and how their values compare.
+//! Classifies select items and expressions for the merge: plain columns, plain aggregates, and how
+//! their values compare.
 
 use crate::{
     bind::{BoundColumn, Facts, same_name},
@@ -24,16 +24,16 @@ pub(crate) struct Item {
     pub(crate) kind: ItemKind,
 }
 
-/// What an item is.
+/// The kind of a select item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ItemKind {
-    /// `*` or `t.*`: the table instances that it stands for.
+    /// `*` or `t.*`, with the table references that it expands.
     Star(Vec<usize>),
-    /// A column by itself.
+    /// A plain column.
     Column(BoundColumn),
-    /// An aggregate by itself.
+    /// A plain aggregate call.
     Aggregate(Aggregate),
-    /// An expression around aggregates, or an aggregate that cannot be merged.
+    /// An expression over aggregates, or an aggregate that cannot be merged.
     AroundAggregate,
     /// A literal or parameter.
     Constant,
@@ -46,12 +46,12 @@ pub(crate) enum ItemKind {
 pub(crate) struct Aggregate {
     pub(crate) function: AggregateFunction,
     pub(crate) distinct: bool,
-    /// What is in the parentheses, without DISTINCT.
+    /// The tokens between the parentheses, without DISTINCT.
     pub(crate) argument: Range<usize>,
 }
 
 impl Aggregate {
-    /// Whether its values have more digits than their type shows: quotients, and floating-point columns with decimals.
+    /// Whether the argument has more digits than it displays: quotients, and FLOAT or DOUBLE(M,D).
     pub(crate) fn hides_digits(&self, pieces: &Pieces<'_>, facts: &Facts) -> bool {
         let rounded = || {
             facts.columns().filter(|column| {
@@ -67,7 +67,7 @@ impl Aggregate {
             })
     }
 
-    /// Whether it would count a value twice that two shards have.
+    /// Whether this is COUNT, SUM or AVG with DISTINCT, which must deduplicate across shards.
     pub(crate) fn counts_values_once(&self) -> bool {
         use AggregateFunction::{Average, Bits, Concatenation, Count, Dispersion, Max, Min, Sum};
         match self.function {
@@ -87,7 +87,7 @@ pub(crate) enum AggregateFunction {
     Average,
     Bits(BitFold),
     Dispersion(Dispersion),
-    /// GROUP_CONCAT; its argument has ORDER BY and SEPARATOR.
+    /// GROUP_CONCAT; its argument includes ORDER BY and SEPARATOR.
     Concatenation,
 }
 
@@ -115,12 +115,12 @@ impl Item {
             SelectItem::ExprWithAlias { alias, .. } => (Some(alias), piece_of(&alias.span)),
             SelectItem::ExprWithAliases { .. } | SelectItem::QualifiedWildcard(..) => {
                 return Err(Refusal::not_supported(
-                    "this select item is not understood over several shards",
+                    "cannot analyze this select item for a cross-shard query",
                     "write it as an expression with one alias",
                 ));
             }
         };
-        // An alias that is a string has no place in the tree: it is the last piece.
+        // A string alias has no span in the parse tree; it is the last token.
         let kind = kind.or_else(|| {
             let last = range.end.checked_sub(1).filter(|last| *last > range.start)?;
             (alias.is_some() && pieces.is(last, TokenKind::String)).then_some(last)
@@ -143,7 +143,7 @@ impl Item {
         Ok(Self { kind: kind_of(pieces, expr.clone(), facts), expr, alias: name })
     }
 
-    /// The name of its column, when it is an alias or a column's own.
+    /// The result column's name, if the item has an alias or is a plain column.
     pub(crate) fn name(&self, facts: &Facts) -> Option<String> {
         match (&self.alias, &self.kind) {
             (Some(alias), _) => Some(alias.clone()),
@@ -153,7 +153,7 @@ impl Item {
     }
 }
 
-/// What an expression is.
+/// Classifies an expression.
 pub(crate) fn kind_of(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) -> ItemKind {
     if let Some(bound) = column_at(pieces, expr.clone(), facts) {
         return ItemKind::Column(bound);
@@ -170,7 +170,7 @@ pub(crate) fn kind_of(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts) ->
     if constant { ItemKind::Constant } else { ItemKind::Other }
 }
 
-/// The column that these pieces are the name of.
+/// Resolves a token range that is exactly a column name.
 pub(crate) fn column_at(
     pieces: &Pieces<'_>,
     expr: Range<usize>,
@@ -213,7 +213,7 @@ fn aggregate_at(pieces: &Pieces<'_>, expr: Range<usize>) -> Option<Aggregate> {
         ("GROUP_CONCAT", AggregateFunction::Concatenation),
     ];
     let (_, function) = names.into_iter().find(|(name, _)| pieces.is_word(expr.start, name))?;
-    // MySQL's are bytes where the argument is.
+    // In MySQL, bit aggregates return a binary string for a binary argument.
     if matches!(function, Bits(_)) && !pieces.mode.is_mariadb() {
         return None;
     }
@@ -253,7 +253,7 @@ pub(crate) fn comparison(pieces: &Pieces<'_>, expr: Range<usize>, facts: &Facts)
     }
 }
 
-/// Whether two expressions are the same: the same column, or the same pieces.
+/// Whether two expressions are the same column or the same tokens.
 pub(crate) fn same(pieces: &Pieces<'_>, a: Range<usize>, b: Range<usize>, facts: &Facts) -> bool {
     if let (Some(a), Some(b)) =
         (column_at(pieces, a.clone(), facts), column_at(pieces, b.clone(), facts))
@@ -265,7 +265,7 @@ pub(crate) fn same(pieces: &Pieces<'_>, a: Range<usize>, b: Range<usize>, facts:
             pieces.kind(a) == pieces.kind(b)
                 && match pieces.kind(a) {
                     Some(TokenKind::Word) => pieces.text(a).eq_ignore_ascii_case(pieces.text(b)),
-                    // Two parameters are two values.
+                    // Two parameters may have different values.
                     Some(TokenKind::Parameter) => false,
                     _ => pieces.text(a) == pieces.text(b),
                 }

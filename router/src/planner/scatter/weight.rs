@@ -1,5 +1,5 @@
-//! How values compare when shards' rows are merged, and the hidden columns by which the
-//! servers tell it: WEIGHT_STRING of the value, and of the space that pads it.
+//! How the merge compares values, and the hidden columns that the servers return for that:
+//! WEIGHT_STRING of the value and of its pad character.
 
 use crate::{bind::Facts, plan::Refusal};
 use shardline_model::catalog::Column;
@@ -9,30 +9,29 @@ use shardline_model::catalog::Column;
 pub(crate) enum Comparison {
     /// By the type of the column in the result.
     ByType,
-    /// By number, though they are shown as text.
+    /// ENUM or SET: by numeric value, although returned as text.
     Enum,
-    /// By a number that the values do not show: FLOAT as text has six digits, and MIN and
-    /// MAX of BIT are text. The number is the value and what is appended here.
+    /// By a number that the text form does not show: FLOAT has only 6 digits, and MIN and MAX of
+    /// BIT are strings. Appending this suffix to the value yields the number.
     Number(&'static str),
-    /// By the bytes that this expression makes of the value, which stands for each `{}`: MariaDB orders what is shown as text
-    /// in another way.
+    /// By the bytes of this expression, with the value substituted for each `{}`. For types that
+    /// MariaDB does not sort by their text form.
     Bytes(&'static str),
     /// By this collation.
     Collation(String),
-    /// By a collation of several levels that pads: `chars` is the column's length, None for
-    /// TEXT. A weight has all first levels before all second ones, so that spaces cannot be
-    /// appended to it afterwards.
+    /// By a multi-level PAD SPACE collation. A weight lists all primary weights before the
+    /// secondary ones, so it cannot be padded afterwards.
     Levels {
-        /// Characters.
+        /// The column's length in characters; `None` for TEXT.
         chars: Option<u32>,
     },
-    /// Perhaps strings: the servers say by which collation.
+    /// Possibly a string; the servers report the collation.
     Unknown,
 }
 
-/// The bytes of an address.
+/// Sort key of an INET4 or INET6 address: its bytes.
 const ADDRESS: &str = "CAST({} AS BINARY)";
-/// The digits of a UUID, those of versions 1 to 5 with the last part first.
+/// Sort key of a UUID: its hex digits, with the segments reversed for versions 1 to 5.
 const UUID: &str = "IF(SUBSTR({},15,2) BETWEEN '01' AND '5f' AND SUBSTR({},20,1) >= '8', \
     CONCAT(SUBSTR({},25),SUBSTR({},20,4),SUBSTR({},15,4),SUBSTR({},10,4),SUBSTR({},1,8)), REPLACE({},'-',SPACE(0)))";
 
@@ -62,7 +61,7 @@ pub(crate) fn column_comparison(column: &Column) -> Comparison {
     }
 }
 
-/// Whether a table's column has numbers that its text shows in full.
+/// Whether a column is numeric and its text form has full precision.
 pub(crate) fn is_number(column: &Column) -> bool {
     let name = column.column_type.split(['(', ' ']).next().unwrap_or_default();
     matches!(
@@ -80,7 +79,7 @@ pub(crate) fn is_number(column: &Column) -> bool {
     )
 }
 
-/// Whether a table's column has times of day.
+/// Whether a column is TIME, DATETIME or TIMESTAMP, and so may have fractional seconds.
 pub(crate) fn has_fraction(column: &Column) -> bool {
     let name = column.column_type.split(['(', ' ']).next().unwrap_or_default();
     matches!(name, "time" | "datetime" | "timestamp")
@@ -90,7 +89,7 @@ fn pads(collation: &str) -> bool {
     !(collation.contains("nopad") || collation.contains("_0900_"))
 }
 
-/// Whether a collation compares by more than one level, and pads.
+/// Whether a collation is multi-level and PAD SPACE.
 fn pads_by_levels(collation: &str) -> bool {
     let levels = collation.contains("uca1400") && !collation.contains("_ai_ci");
     pads(collation) && (levels || collation.ends_with("_w2"))
@@ -101,15 +100,15 @@ fn pads_by_levels(collation: &str) -> bool {
 pub(crate) struct Weights {
     /// The value's weight.
     pub(crate) weight: Option<Vec<u8>>,
-    /// The weight of one space, where the shorter weight is to be padded.
+    /// The weight of one space, if the shorter weight must be padded.
     pub(crate) pad: Option<Vec<u8>>,
 }
 
 impl Weights {
-    /// For the values of the expression `text`.
+    /// Builds the weight expressions for the expression `text`.
     ///
     /// # Errors
-    /// No expression gives a weight that can be compared byte by byte.
+    /// No expression yields a weight that can be compared byte by byte.
     pub(crate) fn of(text: &[u8], compare: &Comparison, facts: &Facts) -> Result<Self, Refusal> {
         let weight = [b"WEIGHT_STRING(", text, b")"].concat();
         match compare {
@@ -142,8 +141,8 @@ impl Weights {
                 Err(refused())
             }
             Comparison::Unknown => {
-                // The pad of the expression's own collation; empty where it does not pad. A pattern in the
-                // connection's collation could not be compared with the name.
+                // The pad weight in the expression's collation; empty for NO PAD. A pattern in the
+                // connection's collation could not be compared with the collation name.
                 let mut pad = b"IF(COLLATION(".to_vec();
                 pad.extend_from_slice(text);
                 pad.extend_from_slice(
@@ -157,7 +156,7 @@ impl Weights {
     }
 }
 
-/// Whether an expression may be made of a column whose values are not ordered by their text.
+/// Whether an expression may use a column that is not sorted by its text form.
 fn is_of_bytes(column: &Column, expression: &[u8]) -> bool {
     let name = column.name.as_bytes();
     matches!(column_comparison(column), Comparison::Bytes(_))
@@ -170,7 +169,8 @@ fn is_levelled(column: &Column) -> bool {
 
 fn refused() -> Refusal {
     Refusal::not_supported(
-        "text under a collation of several levels is sorted, grouped or made distinct over several shards",
-        "use a column of CHAR or VARCHAR by itself, or a collation whose name ends in _ai_ci or _bin",
+        "cross-shard ORDER BY, GROUP BY or DISTINCT is not supported for this value under a \
+         multi-level collation",
+        "use a plain CHAR or VARCHAR column, or a collation whose name ends in _ai_ci or _bin",
     )
 }

@@ -80,7 +80,7 @@ const TRANSFERS: &str = "id bigint(20); account_id bigint(20)=7; amount decimal(
 const LEDGER: &str = "entry bigint(20); booked_on date; amount decimal(20,2)";
 const BRANCHES: &str = "region varchar(2)!utf8mb4_bin; name varchar(20)!utf8mb4_general_ci";
 
-/// The catalog with that many shards.
+/// Builds the test catalog with `shards` shards.
 pub(crate) fn catalog(shards: u32) -> Catalog {
     let ids: Vec<ShardId> = (1..=shards).map(ShardId).collect();
     let mut builder = Builder {

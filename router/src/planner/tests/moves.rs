@@ -1,6 +1,6 @@
-//! Moves of the golden tests, as `group units from to state`: units are `slots 0-99,200-299`,
-//! `interval 2026-01-01 2026-06-01` (`-` for an open end), `values N,E` or `others N,E`. Tables that are spread
-//! anew, as `table name group column state`, `table name broadcast state` or `table name single shard state`.
+//! Moves in golden tests: `group units from to state`. Units are `slots 0-99,200-299`, `interval
+//! 2026-01-01 2026-06-01` (`-` for an open end), `values N,E` or `others N,E`. Reshards: `table
+//! name KIND state`, where KIND is `group column`, `broadcast` or `single shard`.
 
 use shardline_model::{
     catalog::{Catalog, ColocationGroup, Database, Sharding, Table, TableKind},
@@ -12,7 +12,7 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Adds the moves; where one is switched, the placement is as after it.
+/// Adds the moves to the catalog, updating the placement for those that have cut over.
 pub(super) fn add(catalog: &mut Catalog, texts: &[String]) {
     for (text, id) in texts.iter().zip(1..) {
         if let Some(text) = text.strip_prefix("table ") {
@@ -75,7 +75,7 @@ fn state(text: &str) -> MoveState {
     }
 }
 
-/// Spreads a table anew; where that has been done, the table is of its new kind.
+/// Adds a reshard. If it has cut over, the table gets its new kind.
 fn spread(catalog: &mut Catalog, id: MoveId, text: &str) {
     let words: Vec<&str> = text.split(' ').collect();
     let table = Table::clone(catalog.table("bank", words[0]).unwrap());

@@ -1,4 +1,4 @@
-//! Properties: the planner never panics, and a keyed statement goes where the model says.
+//! Property tests: the planner never panics, and routes keyed statements as the model does.
 
 use crate::{
     plan::{Plan, Target},
@@ -7,7 +7,7 @@ use crate::{
 use proptest::prelude::*;
 use shardline_model::key::KeyPart;
 
-/// Statements that are mutated.
+/// The seed statements for mutation.
 fn seeds() -> Vec<String> {
     let files = ["single", "scatter", "insert", "modify", "precedence", "not_understood"];
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
@@ -101,7 +101,7 @@ fn long_chains_do_not_overflow_the_stack() {
     std::thread::Builder::new().stack_size(crate::STACK_BYTES).spawn(run).unwrap().join().unwrap();
 }
 
-/// A template made from one text is bound to another of the same fingerprint.
+/// A template built from one statement binds to another with the same fingerprint.
 #[test]
 fn templates_bind_other_texts() {
     let catalog = catalog::catalog(3);

@@ -1,5 +1,5 @@
-//! A UNION of arms whose rows are just those of all shards: each shard unites its own, and the results are merged. What they
-//! are ordered or told apart by must be a column of one kind in all arms, whose weights can then be compared.
+//! UNION pushdown: each shard computes the UNION of its own rows, and the proxy merges them. Sort
+//! and DISTINCT keys must be columns of one type class in all arms, so weights are comparable.
 
 use super::Union;
 use crate::{
@@ -23,10 +23,10 @@ use shardline_model::{catalog::Column, sql::quote_identifier};
 /// An arm as the merge sees it.
 struct Arm<'a> {
     form: &'a ScatterForm,
-    /// The name of each column of its result and the table's column that it is, as far as there are such; none at all
-    /// where a star stands for a join.
+    /// The name and source column of each result column, where they exist. Empty if a `*` expands a
+    /// join.
     columns: Vec<(Option<String>, Option<BoundColumn>)>,
-    /// What it selects behind them.
+    /// The hidden columns appended to the select list.
     hidden: Vec<Vec<u8>>,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Arm<'a> {
         Some(columns)
     }
 
-    /// What the column at `place` is compared by, and its kind.
+    /// The sort column and type class for the result column at `place`.
     fn sort_column(&mut self, place: usize) -> Option<(SortColumn, (&'a str, Comparison))> {
         let (facts, shape) = (&self.form.facts, &self.form.shape);
         let bound = self.columns.get(place)?.1?;
@@ -62,7 +62,7 @@ impl<'a> Arm<'a> {
         let compare = column_comparison(column);
         match compare {
             Comparison::ByType => {}
-            // Equal texts may have several weights, which would be rows of their own.
+            // Equal strings may have different weights, which would yield separate rows.
             Comparison::Collation(_)
                 if !shape.distinct && shape.group_by.is_empty() && column.name.is_ascii() => {}
             _ => return None,
@@ -80,7 +80,7 @@ impl<'a> Arm<'a> {
         ))
     }
 
-    /// The place of the only column of this name.
+    /// The position of the only column with this name.
     fn named(&self, name: &str) -> Option<usize> {
         let is_it =
             |place: &usize| self.columns[*place].0.as_ref().is_some_and(|one| same_name(one, name));
@@ -89,7 +89,7 @@ impl<'a> Arm<'a> {
     }
 }
 
-/// Columns of one kind keep their order when they are united.
+/// A column's type class. Columns of one class keep their order in a UNION.
 fn kind(column: &Column) -> &str {
     match column.column_type.split(['(', ' ']).next().unwrap_or_default() {
         "tinyint" | "smallint" | "mediumint" | "bigint" | "decimal" => "int",
@@ -97,7 +97,7 @@ fn kind(column: &Column) -> &str {
     }
 }
 
-/// What the rows of all arms are compared by at `place`.
+/// The sort column at `place`, if it is the same for all arms.
 fn sort_column(arms: &mut [Arm<'_>], place: usize) -> Option<SortColumn> {
     let mut each = arms.iter_mut().map(|arm| arm.sort_column(place));
     let first = each.next()??;
@@ -105,10 +105,10 @@ fn sort_column(arms: &mut [Arm<'_>], place: usize) -> Option<SortColumn> {
 }
 
 impl Union<'_> {
-    /// The plan, where all arms have their rows on the same shards.
+    /// Builds the scatter, if all arms read the same shards.
     pub(super) fn rows(&self) -> Option<Scatter> {
         let keeps_all = |at: &usize| self.pieces.is_word(at + 1, "ALL");
-        // UNION makes all that stands before it distinct.
+        // UNION DISTINCT deduplicates everything to its left.
         let distinct = !keeps_all(self.operators.last()?);
         if !self
             .operators
@@ -139,18 +139,18 @@ impl Union<'_> {
             }
         }
         parts.iter_mut().for_each(|part| part.sql.extend_from_slice(&tail));
-        let reason = "each shard unites its own rows".into();
+        let reason = "each shard computes the UNION of its own rows".into();
         Some(Scatter { parts, prepared: None, merge, traits: self.form.traits, reason })
     }
 
-    /// Completes the merge; what the shards are sent of these clauses.
+    /// Adds ORDER BY and LIMIT to the merge, and returns their SQL for the shards.
     fn order_and_limit(&self, arms: &mut [Arm<'_>], merge: &mut Merge) -> Option<Vec<u8>> {
         let tail = self.editor.splicer(self.pieces, Vec::new(), true).text(self.tail.clone());
         let query = [b"SELECT 1 ", tail.as_slice()].concat();
         let pieces = Pieces::of(&query, self.pieces.mode).ok()?;
         let shape = shape::of(&pieces)?;
         let number = |at: usize| std::str::from_utf8(pieces.text(at)).ok()?.parse::<u64>().ok();
-        // As a key a parameter is a constant, and no position.
+        // A parameter used as a key is a constant, not a position.
         let mut order = self.tail.clone().take_while(|at| !self.pieces.is_word(*at, "LIMIT"));
         if order.any(|at| self.pieces.is(at, TokenKind::Parameter)) {
             return None;
@@ -174,7 +174,7 @@ impl Union<'_> {
         if let Some(limit) = &shape.limit {
             let count = number(limit.count)?;
             (merge.limit, merge.offset) = (Some(count), limit.offset.map_or(Some(0), number)?);
-            // Rows that differ in their weights alone would use a shard's limit up.
+            // Rows that differ only in weight would use up a shard's limit.
             if merge.distinct.is_none() || merge.hidden == 0 {
                 sent += &format!(" LIMIT {}", count.saturating_add(merge.offset));
             }
@@ -182,7 +182,7 @@ impl Union<'_> {
         Some(sent.into_bytes())
     }
 
-    /// An arm with its hidden columns; None where its own rows would have to be merged first.
+    /// Plans an arm with its hidden columns; `None` if the arm needs a merge of its own.
     fn on_shards(&self, part: &Part<'_>, arm: &Arm<'_>) -> Option<Scatter> {
         let input = part.input();
         let list_end =

@@ -9,7 +9,7 @@ impl Reader<'_, '_> {
         let named = |label: &Label| label.name.as_ref().is_some_and(|known| same(known, &name));
         let found = self.labels.iter().rposition(named);
         let Some(label) = found.and_then(|at| self.labels.get_mut(at)) else {
-            return Err(self.cursor.unexpected("the label of a block or loop around it"));
+            return Err(self.cursor.unexpected("the label of an enclosing block or loop"));
         };
         let leave = self.open - label.open;
         match (again, label.again) {
@@ -45,7 +45,7 @@ impl Reader<'_, '_> {
         Ok(())
     }
 
-    /// All ways through IF and CASE come here; a handled error in a condition too.
+    /// Points every branch of an IF or CASE here, as well as handled errors in its conditions.
     fn end_choice(&mut self, tests: &[usize], done: Vec<usize>) {
         done.into_iter().for_each(|jump| self.land(jump));
         let here = self.here();

@@ -1,4 +1,4 @@
-//! What the beginning of a block declares.
+//! DECLARE of variables, conditions, cursors and handlers.
 
 use super::{Caught, Handler, Instruction, Kind, Reader, Text, find};
 use crate::{lexer::TokenKind, plan::Refusal, procedure::Simple};
@@ -29,7 +29,7 @@ impl Reader<'_, '_> {
         }
         let mut names = vec![first];
         while self.cursor.accept_kind(TokenKind::Comma) {
-            names.push(self.name("a variable's name")?);
+            names.push(self.name("a variable name")?);
         }
         let kind = Kind::read(&mut self.cursor, &["DEFAULT"])?;
         let value = match self.cursor.accept("DEFAULT") {
@@ -53,7 +53,7 @@ impl Reader<'_, '_> {
         }
         let over = self.add(Instruction::Jump { to: 0, leave: 0 })?;
         let at = self.here();
-        // Labels around it cannot be left from inside.
+        // A handler body cannot refer to enclosing labels.
         let labels = std::mem::take(&mut self.labels);
         self.statement()?;
         self.labels = labels;
@@ -68,7 +68,7 @@ impl Reader<'_, '_> {
     fn state(&mut self) -> Result<[u8; 5], Refusal> {
         self.cursor.accept("VALUE");
         let state = self.cursor.string().and_then(|state| state.into_bytes().try_into().ok());
-        state.ok_or_else(|| self.cursor.unexpected("an SQLSTATE of five characters"))
+        state.ok_or_else(|| self.cursor.unexpected("a 5-character SQLSTATE"))
     }
 
     pub(super) fn caught(&mut self) -> Result<Caught, Refusal> {
@@ -88,10 +88,10 @@ impl Reader<'_, '_> {
             let number = u16::try_from(number).ok();
             return number
                 .map(Caught::Number)
-                .ok_or_else(|| self.cursor.unexpected("an error's number"));
+                .ok_or_else(|| self.cursor.unexpected("an error number"));
         }
         let name = self.name("a condition")?;
         let found = find(&self.scopes, |scope| &scope.conditions, &name).copied();
-        found.ok_or_else(|| self.cursor.unexpected("a condition that was declared"))
+        found.ok_or_else(|| self.cursor.unexpected("a declared condition"))
     }
 }

@@ -1,4 +1,4 @@
-//! Statements that are no blocks and no loops.
+//! Procedure statements other than blocks and loops.
 
 use super::{Caught, Instruction, Reader, Text, find, same};
 use crate::{
@@ -10,7 +10,6 @@ use crate::{
 use std::ops::Range;
 
 impl Reader<'_, '_> {
-    /// Statements that are no blocks and no loops.
     pub(super) fn plain(&mut self) -> Result<(), Refusal> {
         if self.cursor.accept("IF") {
             return self.choice();
@@ -114,7 +113,7 @@ impl Reader<'_, '_> {
         let variable = self.variable(&name);
         variable.map(Target::Local).ok_or_else(|| {
             Refusal::syntax(
-                format!("the procedure has no variable '{name}'"),
+                format!("undeclared variable '{name}'"),
                 "DECLARE it at the beginning of its block",
             )
         })
@@ -133,7 +132,7 @@ impl Reader<'_, '_> {
         let found = find(&self.scopes, |scope| &scope.cursors, &name).copied();
         found.ok_or_else(|| {
             Refusal::syntax(
-                format!("the procedure has no cursor '{name}'"),
+                format!("undeclared cursor '{name}'"),
                 "DECLARE it at the beginning of its block",
             )
         })
@@ -168,7 +167,7 @@ impl Reader<'_, '_> {
             let head = [b"SET ", self.source(start..equals + 1), b" "].concat();
             let text = match value {
                 Ok(value) => Text { simple: None, ..value.behind(&head) },
-                // `SET sql_mode = ANSI`, and what else is no expression.
+                // A value that is not an expression, as in `SET sql_mode = ANSI`.
                 Err(_) => Text::plain(&[b"SET ", self.source(start..end)].concat()),
             };
             self.add(Instruction::Run(text))?;
@@ -219,7 +218,7 @@ impl Reader<'_, '_> {
         } else {
             match self.caught()? {
                 Caught::State(state) => Some(state),
-                _ => return Err(self.cursor.unexpected("an SQLSTATE, or a condition that is one")),
+                _ => return Err(self.cursor.unexpected("an SQLSTATE or an SQLSTATE condition")),
             }
         };
         let (mut message, mut number) = (None, None);
@@ -246,15 +245,15 @@ impl Reader<'_, '_> {
     fn diagnose(&mut self) -> Result<(), Refusal> {
         if self.cursor.accept("CONDITION") && self.cursor.integer() != Some(1) {
             return Err(Refusal::not_supported(
-                "GET DIAGNOSTICS tells of condition 1 alone",
-                "ask for that",
+                "GET DIAGNOSTICS supports only CONDITION 1",
+                "use CONDITION 1",
             ));
         }
         let mut asked = Vec::new();
         loop {
             let target = self.target()?;
             self.kind(TokenKind::Equal, "=")?;
-            let item = self.name("an item")?;
+            let item = self.name("an information item name")?;
             let items = [
                 ("NUMBER", Item::Number),
                 ("ROW_COUNT", Item::RowCount),
@@ -264,8 +263,8 @@ impl Reader<'_, '_> {
             ];
             let Some((_, item)) = items.into_iter().find(|(name, _)| same(name, &item)) else {
                 return Err(Refusal::not_supported(
-                    format!("GET DIAGNOSTICS does not tell {item}"),
-                    "ask for RETURNED_SQLSTATE, MESSAGE_TEXT, MYSQL_ERRNO, NUMBER or ROW_COUNT",
+                    format!("GET DIAGNOSTICS does not support {item}"),
+                    "use RETURNED_SQLSTATE, MESSAGE_TEXT, MYSQL_ERRNO, NUMBER or ROW_COUNT",
                 ));
             };
             asked.push((target, item));

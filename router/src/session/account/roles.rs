@@ -1,4 +1,4 @@
-//! Roles: CREATE and DROP ROLE, GRANT and REVOKE of roles, SET ROLE and SET DEFAULT ROLE, as MariaDB and MySQL have them.
+//! Parses role statements in MariaDB and MySQL syntax: CREATE, DROP, GRANT, REVOKE and SET.
 
 use super::{account, list, named};
 use crate::{
@@ -11,12 +11,12 @@ use shardline_model::roles::Membership;
 const BEGINNINGS: &[&str] =
     &["CREATE ROLE", "CREATE OR REPLACE ROLE", "DROP ROLE", "SET ROLE", "SET DEFAULT ROLE"];
 
-/// Whether a statement is about roles by its first words.
+/// Whether the leading keywords identify a role statement.
 pub(super) fn is(cursor: &Cursor<'_, '_>) -> bool {
     BEGINNINGS.iter().any(|words| cursor.are(words))
 }
 
-/// Reads one; None when it is another statement about accounts.
+/// Parses a role statement; None for any other account statement.
 pub(super) fn recognise(cursor: &mut Cursor<'_, '_>) -> Result<Option<AccountStatement>, Refusal> {
     let replaces = cursor.accept("CREATE OR REPLACE ROLE");
     let statement = if replaces || cursor.accept("CREATE ROLE") {
@@ -57,21 +57,21 @@ pub(super) fn recognise(cursor: &mut Cursor<'_, '_>) -> Result<Option<AccountSta
     Ok(Some(statement))
 }
 
-/// `role [WITH ADMIN OPTION]` or `DEFAULT ROLE role [WITH ADMIN OPTION]`, and nothing else in the text.
+/// Parses a whole line of the form `[DEFAULT ROLE] role [WITH ADMIN OPTION]`.
 pub(super) fn line(cursor: &mut Cursor<'_, '_>) -> Result<Option<(String, Membership)>, Refusal> {
     let mut ahead = *cursor;
     let is_default = ahead.accept("DEFAULT ROLE");
     let Some(role) = ahead.name_or_string() else { return Ok(None) };
     let may_grant = ahead.accept("WITH ADMIN OPTION");
     if !ahead.at_end() {
-        // The rights have an ON.
-        return if is_default { Err(ahead.unexpected("the end")) } else { Ok(None) };
+        // More text follows, so this is a privilege line with ON.
+        return if is_default { Err(ahead.unexpected("no further text")) } else { Ok(None) };
     }
     *cursor = ahead;
     Ok(Some((role, Membership { may_grant, is_default })))
 }
 
-/// Whether accounts follow before any ON: then roles stand there, and no privileges.
+/// Whether TO or FROM comes before any ON, so that the list names roles, not privileges.
 fn names_roles(cursor: &Cursor<'_, '_>, before_accounts: &str) -> bool {
     let tokens = cursor.tokens;
     let all_at_once = ["ALL PRIVILEGES", "ALL"].iter().any(|words| {

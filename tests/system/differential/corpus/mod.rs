@@ -1,9 +1,9 @@
-//! The SQL that MariaDB is tested with, on one server and over shards. Its tables have no sharding clause: here they get
-//! one, by their primary key, or by a column that no statement sees.
+//! Runs MariaDB's own test SQL on a single server and on a cluster. Each table is sharded by its
+//! primary key or by an invisible column.
 //!
-//! The files are those of the package `mariadb-test-data`, or in the folder that `SHARDLINE_CORPUS` names. Some are always run, and
-//! may not differ; `SHARDLINE_FILES` chooses others by a part of their names, with commas between. What these find is for
-//! people to judge: they also test what is one server's own.
+//! The files come from the `mariadb-test-data` package or the `SHARDLINE_CORPUS` directory. A fixed
+//! set always runs and must not differ. `SHARDLINE_FILES` selects others by comma-separated parts
+//! of their names; their differences need review, as they also test single-server features.
 
 pub(crate) mod queries;
 pub(crate) mod refusals;
@@ -23,10 +23,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Statements that take longer are told.
+/// Statements that take longer are reported.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// Statements that say something of the tables.
+/// First keywords of the statements that are compared.
 const FIRST_WORDS: &[&str] = &[
     "SELECT",
     "(SELECT",
@@ -53,7 +53,7 @@ const FIRST_WORDS: &[&str] = &[
     "CALL",
     "DO",
 ];
-/// What differs between two servers, or between two runs on one.
+/// Constructs whose results differ between servers or between runs.
 const OTHERWISE: &[&str] = &[
     "GLOBAL",
     "@@",
@@ -104,9 +104,9 @@ const OTHERWISE: &[&str] = &[
     "ORACLE",
 ];
 
-/// Where the package has its files.
+/// The directory in which the package installs its files.
 const FOLDER: &str = "/usr/share/mysql/mysql-test/main";
-/// Those that are always run.
+/// The files that always run.
 const ALWAYS: &[&str] = &[
     "cte_nonrecursive",
     "group_by",
@@ -119,7 +119,7 @@ const ALWAYS: &[&str] = &[
     "union",
 ];
 
-/// All files with their names, in order.
+/// Lists all files by name.
 fn files() -> Result<BTreeMap<String, PathBuf>> {
     let folder = std::env::var("SHARDLINE_CORPUS").unwrap_or_else(|_| FOLDER.into());
     let files = std::fs::read_dir(&folder);
@@ -130,7 +130,6 @@ fn files() -> Result<BTreeMap<String, PathBuf>> {
     Ok(files.collect::<Result<Vec<_>, _>>()?.into_iter().filter_map(named).collect())
 }
 
-/// Runs the files.
 pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     let chosen = std::env::var("SHARDLINE_FILES").ok();
     let is_chosen = |name: &str| match &chosen {
@@ -157,7 +156,7 @@ pub(crate) async fn run(bench: &Bench) -> Result<Seen> {
     Ok(seen)
 }
 
-/// The tables whose rows may differ by now, since one side did not do a statement.
+/// Tables whose rows may have diverged because one side skipped a statement.
 #[derive(Default)]
 struct Lost(BTreeSet<String>);
 
@@ -206,7 +205,7 @@ async fn one(bench: &Bench, name: &str, path: &Path) -> Result<Seen> {
     pair.close().await
 }
 
-/// The words of a text without the engine that it names: shards have transactions.
+/// Removes the ENGINE clause, because shards need a transactional engine.
 fn without_engine(text: &str) -> String {
     let lower = text.to_lowercase();
     let mut kept = text.to_owned();
@@ -276,7 +275,7 @@ async fn tables(pair: &mut Pair) -> Result<BTreeSet<String>> {
     Ok(rows.into_iter().flatten().collect())
 }
 
-/// The definition with a key that no statement sees.
+/// Adds an invisible key column to a table definition.
 fn with_hidden_key(text: &str) -> Option<String> {
     let open = text.find('(')?;
     let (mut depth, mut quote) = (0, None);
@@ -356,7 +355,7 @@ async fn check(pair: &mut Pair, label: &str, text: &str, lost: &mut Lost) -> Res
     Ok(())
 }
 
-/// Which rows a LIMIT shows is open where their order is.
+/// Ignores which rows LIMIT returned, which is unspecified without a total order.
 fn same_rows(plain: &Answer, sharded: &mut Answer) {
     for (plain, sharded) in plain.sets.iter().zip(&mut sharded.sets) {
         if plain.rows.len() == sharded.rows.len() {

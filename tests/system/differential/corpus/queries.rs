@@ -1,6 +1,7 @@
-//! The statements of all files, away from their own tables. Each is planned, which must end with a plan or an error. Most name
-//! tables `t1`, `t2` and columns `a`, `b`: the queries that a server takes over such tables are compared, so that a table, a key or
-//! a condition that was misread shows as other rows.
+//! Runs the statements of all corpus files without their own tables. Planning each must yield a
+//! plan or an error. Most use tables `t1`, `t2` and columns `a`, `b`, so queries that a server
+//! accepts on such tables are compared: a misparsed table, key or condition shows as different
+//! rows.
 
 use super::{Lost, OTHERWISE, check, files, script};
 use crate::differential::{
@@ -11,14 +12,14 @@ use anyhow::{Context, Result};
 use shardline_tests::random::Random;
 use std::collections::BTreeSet;
 
-/// The tables, and how they are spread.
+/// The tables and their sharding clauses.
 const TABLES: [(&str, &str); 4] = [
     ("t1", "SHARD BY HASH (a)"),
     ("t2", "SHARD BY HASH (a) COLOCATE (t1)"),
     ("t3", "SHARD BY HASH (b)"),
     ("t4", "BROADCAST"),
 ];
-/// What depends on the order of rows, on what other statements have left, or takes long.
+/// Constructs that depend on row order or earlier statements, or that are slow.
 const OPEN: &[&str] = &[
     "@",
     "GROUP_CONCAT",
@@ -35,7 +36,7 @@ const OPEN: &[&str] = &[
     "_LOCK",
 ];
 
-/// Runs one in `every` of them.
+/// Runs one in `every` statements.
 pub(crate) async fn run(bench: &Bench, every: usize) -> Result<Seen> {
     let (mut pair, mut random) = (bench.pair().await?, Random::new(1));
     for (table, clause) in TABLES {

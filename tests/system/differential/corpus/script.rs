@@ -1,6 +1,6 @@
-//! Reads a file of `mysqltest` as far as it is plain SQL of one session.
+//! Extracts the plain single-session SQL from a `mysqltest` file.
 
-/// Words that begin a command of the test program, which ends like a statement.
+/// Keywords of `mysqltest` commands, which are terminated like statements.
 const COMMANDS: &[&str] = &[
     "let",
     "eval",
@@ -43,7 +43,7 @@ const COMMANDS: &[&str] = &[
     "optimizer_trace",
     "output",
 ];
-/// Commands behind which the file needs another session, or the machine.
+/// Commands after which the file needs another session or access to the host.
 const LAST: &[&str] = &[
     "connect",
     "connection",
@@ -56,12 +56,12 @@ const LAST: &[&str] = &[
     "exit",
 ];
 
-/// The statements of a file, up to where it needs more than one session.
+/// Returns a file's statements up to the point where it needs more than one session.
 pub(super) fn statements(text: &str) -> Vec<String> {
     up_to(text, LAST)
 }
 
-/// Those of all of its sessions, and what else ends as a statement does.
+/// Returns the statements of all sessions, and anything else terminated like one.
 pub(super) fn all(text: &str) -> Vec<String> {
     up_to(text, &[])
 }
@@ -133,7 +133,7 @@ fn is_command(word: &str) -> bool {
     COMMANDS.contains(&word) || word.starts_with("enable_") || word.starts_with("disable_")
 }
 
-/// Passes over what a condition or a loop has in braces.
+/// Skips the braced body of a conditional or a loop.
 fn skip_block<'a>(first: &'a str, lines: &mut impl Iterator<Item = &'a str>) {
     let (mut depth, mut opened) = (0_i32, false);
     let mut line = Some(first);

@@ -1,4 +1,4 @@
-//! What commits survive, and what change streams, replicas and compensation read: logs and their durability.
+//! Checks of commit durability, and of the binlog that data moves, replicas and compensation read.
 
 use super::replication::replicated;
 use crate::inspection::{
@@ -9,16 +9,16 @@ use crate::inspection::{
 };
 use std::collections::BTreeMap;
 
-/// The binlog is kept for a day at least: moves and replicas may stand still for so long.
+/// Minimum binlog retention. A data move or a replica may be stalled for this long.
 const KEPT_MIN_S: u64 = 86_400;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_off",
         level: High,
-        title: Words("No binary log is written", "未开启 binlog"),
+        title: Words("Binary logging is disabled", "未开启 binlog"),
         impact: Words(
-            "No rows can be moved, no replica can follow, and transactions over several shards cannot be undone.",
+            "Data moves, replication and compensation of distributed transactions cannot work.",
             "无法迁移数据、无法建立从库，跨分片事务也无法回滚补偿。",
         ),
         look: |facts| {
@@ -28,9 +28,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_format",
         level: High,
-        title: Words("The binary log has statements, not rows", "binlog_format 不是 ROW"),
+        title: Words("binlog_format is not ROW", "binlog_format 不是 ROW"),
         impact: Words(
-            "Change streams miss rows, and replicas may compute other values.",
+            "Change streams miss rows, and replicas may diverge from the primary.",
             "变更流会漏掉数据，从库可能算出不同的值。",
         ),
         look: |facts| setting(facts, "binlog_format", "ROW"),
@@ -38,9 +38,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_row_image",
         level: High,
-        title: Words("The binary log has parts of rows", "binlog_row_image 不是 FULL"),
+        title: Words("binlog_row_image is not FULL", "binlog_row_image 不是 FULL"),
         impact: Words(
-            "Changes cannot be undone and rows cannot be moved: columns are missing.",
+            "Row events lack columns, so changes cannot be compensated and data cannot be moved.",
             "日志缺少列，无法回滚变更，也无法迁移数据。",
         ),
         look: |facts| setting(facts, "binlog_row_image", "FULL"),
@@ -48,9 +48,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_row_metadata",
         level: Medium,
-        title: Words("The binary log does not name columns", "binlog_row_metadata 不是 FULL"),
+        title: Words("binlog_row_metadata is not FULL", "binlog_row_metadata 不是 FULL"),
         impact: Words(
-            "Whoever reads changes cannot tell columns after a change of the table.",
+            "Binlog readers cannot identify columns after a schema change.",
             "表结构变更后，读取变更流时无法识别列。",
         ),
         look: |facts| setting(facts, "binlog_row_metadata", "FULL"),
@@ -58,9 +58,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "gtid_off",
         level: Medium,
-        title: Words("Transactions are not told apart strictly", "GTID 未严格启用"),
+        title: Words("Strict GTID mode is disabled", "GTID 未严格启用"),
         impact: Words(
-            "A wrong replica is found late, and may lack transactions.",
+            "A diverged replica is detected late, and may be missing transactions.",
             "从库数据缺失时难以及时发现。",
         ),
         look: |facts| {
@@ -77,9 +77,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_too_short",
         level: Medium,
-        title: Words("The binary log is kept for less than a day", "binlog 保留时间不足一天"),
+        title: Words("Binlog retention is less than one day", "binlog 保留时间不足一天"),
         impact: Words(
-            "A replica or a move that stands still for long must begin anew.",
+            "A replica or data move that stalls for longer must start over.",
             "从库或迁移任务停顿较久后只能从头开始。",
         ),
         look: |facts| {
@@ -94,8 +94,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_never_ends",
         level: Medium,
-        title: Words("The binary log is never removed", "binlog 永不清理"),
-        impact: Words("It fills the disk in the end.", "binlog 最终会占满磁盘。"),
+        title: Words("Binlogs never expire", "binlog 永不清理"),
+        impact: Words("Binlogs eventually fill the disk.", "binlog 最终会占满磁盘。"),
         look: |facts| {
             wrong(
                 facts,
@@ -108,9 +108,12 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "commit_not_durable",
         level: High,
-        title: Words("Commits are not on disk when they are told", "提交未落盘即返回成功"),
+        title: Words(
+            "Commits are acknowledged before they are flushed to disk",
+            "提交未落盘即返回成功",
+        ),
         impact: Words(
-            "The last second of acknowledged writes is lost when the machine fails.",
+            "A host failure loses the last second of acknowledged writes.",
             "机器故障时会丢失最近一秒已确认的写入。",
         ),
         look: |facts| setting(facts, "innodb_flush_log_at_trx_commit", "1"),
@@ -118,9 +121,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "binlog_not_durable",
         level: High,
-        title: Words("The binary log is not on disk when commits are told", "binlog 未随提交落盘"),
+        title: Words("The binlog is not synced at commit", "binlog 未随提交落盘"),
         impact: Words(
-            "After a failure the log lacks commits that the tables have, and replicas too.",
+            "After a crash, committed transactions can be missing from the binlog and replicas.",
             "故障后 binlog 缺少已提交的事务，从库数据随之缺失。",
         ),
         look: |facts| setting(facts, "sync_binlog", "1"),
@@ -128,9 +131,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "doublewrite_off",
         level: High,
-        title: Words("Half-written pages are not repaired", "innodb_doublewrite 已关闭"),
+        title: Words("The doublewrite buffer is disabled", "innodb_doublewrite 已关闭"),
         impact: Words(
-            "A power failure can leave a table that cannot be read.",
+            "A power failure can leave torn pages that make a table unreadable.",
             "断电可能导致数据页损坏、表无法读取。",
         ),
         look: |facts| {
@@ -141,12 +144,10 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "snapshot_isolation_off",
         level: Low,
-        title: Words(
-            "Writes do not respect the snapshot that was read",
-            "未启用 innodb_snapshot_isolation",
-        ),
+        title: Words("innodb_snapshot_isolation is disabled", "未启用 innodb_snapshot_isolation"),
         impact: Words(
-            "A transaction may overwrite what it has not seen; with the setting it gets an error and is repeated.",
+            "A transaction can overwrite changes that it has not seen. With the setting on, it \
+             gets an error and can be retried.",
             "事务可能覆盖自己未读到的修改；启用后会报错并由应用重试。",
         ),
         look: |facts| setting(facts, "innodb_snapshot_isolation", "ON"),
@@ -154,9 +155,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "replica_writes_no_log",
         level: High,
-        title: Words("Servers of a group do not log what they apply", "从库未记录所应用的变更"),
+        title: Words("log_slave_updates is disabled", "从库未记录所应用的变更"),
         impact: Words(
-            "Such a replica cannot become the primary: others could not follow it.",
+            "This server cannot be promoted, because other replicas could not replicate from it.",
             "该从库无法接任主库，其他从库无法继续同步。",
         ),
         look: |facts| {
@@ -176,16 +177,16 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "server_id_twice",
         level: High,
-        title: Words("Servers share a server_id", "server_id 重复"),
+        title: Words("Duplicate server_id", "server_id 重复"),
         impact: Words(
-            "Replicas leave out changes that seem to be their own.",
+            "Replicas skip events that carry their own server_id.",
             "从库会把别人的变更当成自己的而跳过。",
         ),
         look: twins,
     },
 ];
 
-/// Servers that have a variable with a value that is not good.
+/// Reports the servers on which the variable `name` has a value that `good` rejects.
 fn wrong(
     facts: &Facts,
     name: &str,
@@ -199,7 +200,7 @@ fn wrong(
     facts.answering().filter_map(bad).collect()
 }
 
-/// The same where one value alone is good, which can be set while the server runs.
+/// Reports the servers on which the dynamic variable `name` differs from `wanted`.
 fn setting(facts: &Facts, name: &str, wanted: &str) -> Vec<Found> {
     wrong(
         facts,

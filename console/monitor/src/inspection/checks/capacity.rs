@@ -1,4 +1,4 @@
-//! Servers that are gone, and what they run out of: disk, connections, memory, time.
+//! Checks of server availability and resources: disk, connections, memory and clocks.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -7,27 +7,27 @@ use crate::inspection::{
     facts::ServerFacts,
 };
 
-/// Percent of a disk that are to stay free, at the least and usually.
+/// Free disk space thresholds, in percent: critical, then warning.
 const FREE_MIN: u64 = 10;
 const FREE_USUAL: u64 = 25;
-/// Percent of all connections that may be taken.
+/// Maximum peak connection usage, in percent of `max_connections`.
 const TAKEN_MAX: u64 = 80;
-/// Reads of pages before anything is said of the cache.
+/// Minimum number of page read requests for the buffer pool check to apply.
 const READS_MIN: u64 = 1_000_000;
-/// Percent of them that may come from the disk.
+/// Maximum buffer pool miss rate, in percent.
 const MISSES_MAX: u64 = 2;
-/// A transaction that is open for longer keeps old versions of rows from being removed.
+/// Maximum transaction age. Older transactions hold back the purge of old row versions.
 const OPEN_MAX_S: u64 = 600;
-/// How far clocks may be apart.
+/// Maximum clock skew.
 const CLOCK_MAX_MS: u64 = 500;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "server_down",
         level: High,
-        title: Words("A server does not answer", "服务器无响应"),
+        title: Words("Server unreachable", "服务器无响应"),
         impact: Words(
-            "A primary's statements fail; a replica's shard has less to fall back on.",
+            "If it is a primary, the shard's statements fail; if a replica, redundancy is reduced.",
             "若为主库则该分片不可用；若为从库则冗余降低。",
         ),
         look: |facts| {
@@ -41,9 +41,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_full",
         level: High,
-        title: Words("A disk is nearly full", "磁盘即将写满"),
+        title: Words("Disk nearly full", "磁盘即将写满"),
         impact: Words(
-            "A server without space stops in the middle of a write.",
+            "When the disk fills up, the server stalls in the middle of a write.",
             "磁盘写满后服务器会停在写入途中。",
         ),
         look: |facts| disks(facts, 0, FREE_MIN),
@@ -51,9 +51,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_filling",
         level: Medium,
-        title: Words("A disk fills up", "磁盘剩余空间偏低"),
+        title: Words("Low free disk space", "磁盘剩余空间偏低"),
         impact: Words(
-            "There may be no room for copies while data is moved.",
+            "There may not be enough space for the copies that a data move creates.",
             "迁移数据时可能没有足够空间存放副本。",
         ),
         look: |facts| disks(facts, FREE_MIN, FREE_USUAL),
@@ -61,8 +61,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "disk_unknown",
         level: Low,
-        title: Words("Nobody sees how full a disk is", "无法获知磁盘空间"),
-        impact: Words("A full disk comes without a warning.", "磁盘写满前不会有任何预警。"),
+        title: Words("Disk usage is unavailable", "无法获知磁盘空间"),
+        impact: Words("The disk can fill up without warning.", "磁盘写满前不会有任何预警。"),
         look: |facts| {
             let unknown = |server: &&ServerFacts| server.disk.is_none();
             let found = |server: &ServerFacts| {
@@ -75,9 +75,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "connections_short",
         level: Medium,
-        title: Words("Connections run out", "连接数接近上限"),
+        title: Words("Connections near the limit", "连接数接近上限"),
         impact: Words(
-            "Proxies wait for a connection, then statements fail.",
+            "At the limit, proxies wait for a connection and then statements fail.",
             "代理等待连接，随后语句失败。",
         ),
         look: |facts| {
@@ -97,16 +97,16 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "cache_too_small",
         level: Low,
-        title: Words("Many pages are read from the disk", "缓冲池命中率偏低"),
-        impact: Words("Statements wait for the disk.", "语句频繁等待磁盘读取。"),
+        title: Words("Low buffer pool hit rate", "缓冲池命中率偏低"),
+        impact: Words("Statements wait for disk reads.", "语句频繁等待磁盘读取。"),
         look: |facts| facts.answering().filter_map(cache).collect(),
     },
     Check {
         id: "transaction_open_long",
         level: Medium,
-        title: Words("A transaction is open for long", "存在长时间未结束的事务"),
+        title: Words("Long-running transaction", "存在长时间未结束的事务"),
         impact: Words(
-            "It holds locks and old versions of rows: tables grow and get slower.",
+            "It holds locks and retains old row versions, so tables grow and slow down.",
             "它持有锁和历史版本，表会膨胀并变慢。",
         ),
         look: |facts| {
@@ -121,9 +121,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "clock_differs",
         level: Medium,
-        title: Words("A clock is wrong", "服务器时钟偏差过大"),
+        title: Words("Server clock skew", "服务器时钟偏差过大"),
         impact: Words(
-            "NOW() jumps between shards, and logs cannot be compared.",
+            "NOW() differs between shards, and log timestamps cannot be compared.",
             "NOW() 在分片间不一致，日志也无法对照。",
         ),
         look: |facts| {
@@ -134,14 +134,14 @@ pub(super) const CHECKS: &[Check] = &[
                 }
                 let host = server.place.rsplit_once(':').map_or("", |(host, _)| host);
                 let fix = Fix::shell(format!("timedatectl set-ntp true  # {host}"));
-                Some(Found::new(server.name(), format!("clock = {ahead:+} ms"), fix))
+                Some(Found::new(server.name(), format!("clock skew = {ahead:+} ms"), fix))
             };
             facts.answering().filter_map(wrong).collect()
         },
     },
 ];
 
-/// Disks with a part free that is in between.
+/// Reports the disks whose free space is in `from_percent..to_percent`.
 fn disks(facts: &Facts, from_percent: u64, to_percent: u64) -> Vec<Found> {
     let found = |server: &ServerFacts| {
         let disk = server.disk.filter(|disk| disk.size > 0)?;

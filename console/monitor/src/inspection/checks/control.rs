@@ -1,4 +1,4 @@
-//! What holds the cluster together: transactions over shards, jobs, metadata nodes, proxies.
+//! Checks of the control plane: distributed transactions, jobs, metadata nodes and proxies.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -7,27 +7,27 @@ use crate::inspection::{
     facts::{JobFacts, NodeFacts, ProxyFacts, ShardFacts, TransactionFacts},
 };
 
-/// Nobody is undecided for longer when all shards are up.
+/// No transaction stays in doubt for longer than this while all shards are up.
 const UNDECIDED_MAX_S: u64 = 60;
-/// A job that stands still for longer was forgotten.
+/// Age after which a paused or unfinished job counts as forgotten.
 const STILL_MAX_S: u64 = 86_400;
-/// A backup that is older is of little use.
+/// Maximum age of the newest backup.
 const BACKUP_AGE_MAX_S: u64 = 7 * 86_400;
-/// How there come to be three metadata nodes; `shardline meta` runs on the new machines by then.
+/// The command that sets three metadata nodes. `shardline meta` must already run on new hosts.
 const SET_NODES: &str =
     "shardline cluster set-nodes 1=HOST:PORT 2=HOST:PORT 3=HOST:PORT --meta HOST:PORT";
-/// Entries of the log that a node may lack.
+/// Maximum number of Raft log entries that a node may lag by.
 const BEHIND_MAX: u64 = 1_000;
-/// A proxy renews its lease more often.
+/// A healthy proxy renews its lease more often than this.
 const RENEWED_MAX_MS: u64 = 3_000;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_undecided",
         level: High,
-        title: Words("A transaction is undecided", "存在长时间悬挂的分布式事务"),
+        title: Words("Distributed transaction in doubt", "存在长时间悬挂的分布式事务"),
         impact: Words(
-            "Its rows stay locked until the shard that knows its outcome answers.",
+            "Its rows stay locked until the shard that stores its outcome is reachable.",
             "在掌握结果的分片恢复之前，相关行一直被锁定。",
         ),
         look: |facts| {
@@ -41,9 +41,12 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_stuck",
         level: High,
-        title: Words("A transaction cannot be undone", "存在无法自动回滚的分布式事务"),
+        title: Words(
+            "Transaction cannot be rolled back automatically",
+            "存在无法自动回滚的分布式事务",
+        ),
         impact: Words(
-            "Somebody has changed its rows since; they stay locked until a person decides.",
+            "Its rows were modified afterwards, and stay locked until an operator resolves it.",
             "相关行已被他人修改，需要人工决定，期间保持锁定。",
         ),
         look: |facts| {
@@ -58,8 +61,11 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "transaction_broken",
         level: High,
-        title: Words("A transaction is on some of its shards only", "分布式事务只在部分分片上生效"),
-        impact: Words("Data is wrong: sums do not add up.", "数据不一致，账目可能不平。"),
+        title: Words(
+            "Transaction applied on only some of its shards",
+            "分布式事务只在部分分片上生效",
+        ),
+        impact: Words("Data is inconsistent across shards.", "数据不一致，账目可能不平。"),
         look: |facts| {
             let fix = |_: &TransactionFacts| Fix::cluster("SHOW TRANSACTIONS");
             transactions(facts, "violation", |_| true, fix)
@@ -68,13 +74,13 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "backup_old",
         level: Medium,
-        title: Words("There is no backup of the last week", "最近一周没有可用备份"),
-        impact: Words("What is deleted by mistake is gone.", "误删的数据将无法找回。"),
+        title: Words("No backup in the last 7 days", "最近一周没有可用备份"),
+        impact: Words("Deleted data may be unrecoverable.", "误删的数据将无法找回。"),
         look: |facts| {
             let age = match facts.backup_age_s {
-                Some(None) if !facts.tables.is_empty() => "there is none".to_owned(),
+                Some(None) if !facts.tables.is_empty() => "no backup exists".to_owned(),
                 Some(Some(age_s)) if age_s > BACKUP_AGE_MAX_S => {
-                    format!("the newest is {} days old", age_s / 86_400)
+                    format!("the newest backup is {} days old", age_s / 86_400)
                 }
                 _ => return Vec::new(),
             };
@@ -85,9 +91,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "job_failed",
         level: High,
-        title: Words("A job has failed", "任务失败"),
+        title: Words("Job failed", "任务失败"),
         impact: Words(
-            "What it was to do is half done; its copies take space.",
+            "The job is incomplete, and the data it has copied uses disk space.",
             "任务只完成了一部分，已复制的数据占用空间。",
         ),
         look: |facts| {
@@ -97,9 +103,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "job_forgotten",
         level: Medium,
-        title: Words("A job is paused for more than a day", "任务已暂停超过一天"),
+        title: Words("Paused job is more than a day old", "任务已暂停超过一天"),
         impact: Words(
-            "Its tables cannot be changed, and binary logs are needed for ever longer.",
+            "Its tables cannot be altered, and it needs more and more binlog to be retained.",
             "相关表不能变更结构，所需 binlog 也越积越多。",
         ),
         look: |facts| {
@@ -110,9 +116,10 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "job_unfinished",
         level: Low,
-        title: Words("Moved data has copies left", "已迁移数据的旧副本尚未清理"),
+        title: Words("Moved data has not been cleaned up", "已迁移数据的旧副本尚未清理"),
         impact: Words(
-            "The old owners keep rows of others: they take space, and statements over all shards leave them out one by one.",
+            "The source shards still hold unowned rows, which use space and must be filtered out \
+             of cross-shard queries.",
             "旧分片仍保留不属于自己的行，占用空间，并拖慢跨分片查询。",
         ),
         look: |facts| {
@@ -123,9 +130,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "shard_apart",
         level: Low,
-        title: Words("A shard gets no new data", "分片不接收新数据"),
+        title: Words("Shard does not receive new data", "分片不接收新数据"),
         impact: Words(
-            "It was added or is to go, and neither has come to its end.",
+            "Adding or removing the shard has not been completed.",
             "分片的加入或下线尚未完成。",
         ),
         look: |facts| {
@@ -143,9 +150,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "nodes_too_few",
         level: Medium,
-        title: Words("There is one metadata node", "元数据节点只有一个"),
+        title: Words("Only one metadata node", "元数据节点只有一个"),
         impact: Words(
-            "When it is lost, no shard, table or primary can be changed, and proxies stop.",
+            "If it fails, no shard, table or primary can be changed, and proxies stop serving.",
             "它一旦故障，集群无法变更，代理也将停止服务。",
         ),
         look: |facts| {
@@ -157,9 +164,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "nodes_even",
         level: Medium,
-        title: Words("The number of metadata nodes is even", "元数据节点数为偶数"),
+        title: Words("Even number of metadata nodes", "元数据节点数为偶数"),
         impact: Words(
-            "One more node makes a majority harder to reach and survives no more failures.",
+            "The extra node raises the quorum size without improving fault tolerance.",
             "偶数节点不会提高容错能力，反而更难形成多数派。",
         ),
         look: |facts| {
@@ -172,9 +179,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "node_behind",
         level: High,
-        title: Words("A metadata node is down or far behind", "元数据节点故障或严重落后"),
+        title: Words("Metadata node down or lagging", "元数据节点故障或严重落后"),
         impact: Words(
-            "One more failure may leave no majority.",
+            "One more failure may cause loss of quorum.",
             "再有一个节点故障就可能失去多数派。",
         ),
         look: |facts| {
@@ -191,8 +198,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "one_proxy",
         level: Low,
-        title: Words("There is one proxy", "只有一个代理"),
-        impact: Words("When it is lost, nobody gets in.", "它一旦故障，应用无法访问集群。"),
+        title: Words("Only one proxy", "只有一个代理"),
+        impact: Words("If it fails, clients cannot connect.", "它一旦故障，应用无法访问集群。"),
         look: |facts| {
             let fix = || Fix::shell("shardline proxy --meta HOST:PORT --listen ADDRESS");
             let found = || Found::new("proxies", "proxies = 1", fix());
@@ -202,9 +209,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "lease_late",
         level: Medium,
-        title: Words("A proxy renews its lease late", "代理未及时续约"),
+        title: Words("Proxy lease renewal is late", "代理未及时续约"),
         impact: Words(
-            "It stops serving when the lease ends, and changes wait for it until then.",
+            "It stops serving when its lease expires; until then, cluster changes wait for it.",
             "租约到期后它将停止服务；在此之前集群变更需要等待它。",
         ),
         look: |facts| {
@@ -220,9 +227,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "proxy_versions_differ",
         level: Medium,
-        title: Words("Proxies have different versions", "各代理的版本不一致"),
+        title: Words("Proxy versions differ", "各代理的版本不一致"),
         impact: Words(
-            "What one understands another refuses.",
+            "A statement that one proxy accepts may be rejected by another.",
             "同一条语句在不同代理上的行为可能不同。",
         ),
         look: |facts| {
@@ -239,9 +246,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "proxy_not_fenced",
         level: Medium,
-        title: Words("A proxy has ended and is not fenced", "已下线的代理尚未隔离"),
+        title: Words("Stopped proxy is not fenced", "已下线的代理尚未隔离"),
         impact: Words(
-            "Its last transactions stay undecided until every shard answers.",
+            "Its last transactions stay in doubt until every shard is reachable.",
             "在所有分片恢复之前，它最后的事务无法确定结果。",
         ),
         look: |facts| {

@@ -1,4 +1,4 @@
-//! Who gets in, by which proof, and whether what was done is still what was written down.
+//! Security checks: certificates, accounts and audit log integrity.
 
 use crate::inspection::{
     Check, Fix, Found,
@@ -9,18 +9,18 @@ use crate::inspection::{
 use shardline_local::Account;
 use shardline_model::sql::quote_standard_string;
 
-/// How names of the accounts begin that proxies have for one life each.
+/// Name prefix of the backend accounts of proxy incarnations.
 const OWN: &str = "shardline-";
-/// A certificate is renewed before fewer days are left.
+/// Minimum remaining validity of a certificate, in days.
 const DAYS_MIN: u64 = 30;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "certificate_ends",
         level: High,
-        title: Words("A certificate ends soon", "证书即将到期"),
+        title: Words("Certificate expires soon", "证书即将到期"),
         impact: Words(
-            "Clients and servers refuse each other from that day on.",
+            "TLS connections fail once the certificate has expired.",
             "到期后客户端与服务器将无法建立连接。",
         ),
         look: |facts| {
@@ -39,9 +39,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "server_account_open",
         level: High,
-        title: Words("An account of a server needs no password", "数据库服务器存在空密码账号"),
+        title: Words("Server account has no password", "数据库服务器存在空密码账号"),
         impact: Words(
-            "Whoever reaches the server reads and writes its data, around every right.",
+            "Anyone who reaches the server can read and write its data, bypassing privileges.",
             "任何能连上该服务器的人都可绕过权限读写数据。",
         ),
         look: |facts| {
@@ -55,18 +55,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "server_account_from_anywhere",
         level: Medium,
-        title: Words(
-            "A mighty account of a server may come from anywhere",
-            "高权限账号允许任意来源登录",
-        ),
+        title: Words("Privileged server account allows any host", "高权限账号允许任意来源登录"),
         impact: Words(
-            "A stolen password is enough to take the server over.",
+            "A stolen password is enough to take over the server.",
             "密码泄露即可完全控制该服务器。",
         ),
         look: |facts| {
             let open = |server: &ServerFacts, account: &AccountFacts| {
                 let own = account.user == Account::USER || account.user.starts_with(OWN);
-                // Its password is nobody's choice, and it comes with TLS alone.
+                // Exempt our own accounts if TLS is required: their passwords are generated.
                 let guarded = own && server.is_on("require_secure_transport") == Some(true);
                 account.mighty && account.host == "%" && !guarded
             };
@@ -79,9 +76,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "client_account_open",
         level: Medium,
-        title: Words("Clients get in without a password", "客户端账号没有密码"),
+        title: Words("Client account has no password", "客户端账号没有密码"),
         impact: Words(
-            "Whoever reaches a proxy's port reads and writes everything.",
+            "Anyone who can reach a proxy's port can read and write all data.",
             "任何能连上代理端口的人都可读写全部数据。",
         ),
         look: |facts| {
@@ -97,8 +94,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "audit_broken",
         level: High,
-        title: Words("The audit log was altered", "审计日志被篡改"),
-        impact: Words("It does not prove any more who did what.", "审计日志不再能证明谁做过什么。"),
+        title: Words("Audit log was altered", "审计日志被篡改"),
+        impact: Words("The log no longer proves who did what.", "审计日志不再能证明谁做过什么。"),
         look: |facts| {
             let found = |line: u64| {
                 let fix = Fix::shell("shardline audit verify");

@@ -1,4 +1,4 @@
-//! Replica groups: whether a dead primary would be replaced, and nothing acknowledged be lost.
+//! Replication checks: whether failover would work without losing acknowledged writes.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -7,18 +7,18 @@ use crate::inspection::{
     facts::{ServerFacts, ShardFacts},
 };
 
-/// A replica that is further behind cannot take over soon.
+/// Maximum replication lag. A replica further behind cannot be promoted quickly.
 const LAG_MAX_S: u64 = 10;
-/// A commit that waits for a shorter time is acknowledged without a replica.
+/// A shorter semi-synchronous timeout lets commits be acknowledged without a replica.
 const WAIT_MIN_MS: u64 = 3_600_000;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "no_replica",
         level: Medium,
-        title: Words("A shard has no replica", "分片没有从库"),
+        title: Words("Shard has no replica", "分片没有从库"),
         impact: Words(
-            "When its server is lost, so is its data; until it is back its statements fail.",
+            "If its server fails, the shard is unavailable; if the server is lost, so is the data.",
             "服务器损坏时数据随之丢失；恢复之前该分片不可用。",
         ),
         look: |facts| {
@@ -26,7 +26,7 @@ pub(super) const CHECKS: &[Check] = &[
                 let fix = format!("shardline shard add-replica {} --local", shard.name);
                 Found::new(&shard.name, "replicas = 0", Fix::shell(fix))
             };
-            // What computes has nothing to lose.
+            // Compute nodes store no data.
             let has_rows = |shard: &&ShardFacts| shard.state != "computing";
             let alone = facts.shards.iter().filter(|shard| shard.replicas == 0);
             alone.filter(has_rows).map(found).collect()
@@ -35,9 +35,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "one_replica",
         level: Low,
-        title: Words("A shard has one replica", "分片只有一个从库"),
+        title: Words("Shard has only one replica", "分片只有一个从库"),
         impact: Words(
-            "When the replica is lost, writes wait until it is back.",
+            "If the replica fails, writes block until it is back.",
             "从库故障时，写入会一直等待直到它恢复。",
         ),
         look: |facts| {
@@ -51,9 +51,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "semi_sync_off",
         level: High,
-        title: Words("Commits do not wait for a replica", "主库未启用半同步复制"),
+        title: Words("Semi-synchronous replication is disabled", "主库未启用半同步复制"),
         impact: Words(
-            "A failover loses writes that clients were told are done.",
+            "A failover can lose acknowledged writes.",
             "故障切换会丢失已向应用确认的写入。",
         ),
         look: |facts| {
@@ -71,9 +71,10 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "semi_sync_gives_up",
         level: High,
-        title: Words("Commits wait for a replica, but not to the end", "半同步复制会超时降级"),
+        title: Words("Semi-synchronous replication can time out", "半同步复制会超时降级"),
         impact: Words(
-            "While no replica answers, writes are acknowledged that a failover loses.",
+            "If no replica responds, replication becomes asynchronous and a failover can lose \
+             acknowledged writes.",
             "从库无响应时会退化为异步复制，切换后丢失已确认的写入。",
         ),
         look: |facts| {
@@ -89,9 +90,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "replica_broken",
         level: High,
-        title: Words("A replica does not follow", "从库复制已中断"),
+        title: Words("Replication broken", "从库复制已中断"),
         impact: Words(
-            "It cannot take over, and the others must acknowledge every commit.",
+            "The replica cannot be promoted, and the others must acknowledge every commit.",
             "它无法接任主库，提交只能依赖其余从库确认。",
         ),
         look: |facts| {
@@ -100,7 +101,8 @@ pub(super) const CHECKS: &[Check] = &[
                 if server.primary || state.is_some_and(|state| state.runs) {
                     return None;
                 }
-                let error = state.map_or("no replication", |state| state.error.as_str());
+                let error =
+                    state.map_or("replication is not configured", |state| state.error.as_str());
                 let fix = "shardline shard journal".to_owned();
                 Some(Found::new(server.name(), error, Fix::shell(fix)))
             };
@@ -110,9 +112,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "replica_behind",
         level: Medium,
-        title: Words("A replica is far behind", "从库延迟过高"),
+        title: Words("High replication lag", "从库延迟过高"),
         impact: Words(
-            "A failover waits until it has applied everything.",
+            "A failover must wait until the replica has applied its backlog.",
             "故障切换须等待它应用完全部变更，恢复时间变长。",
         ),
         look: |facts| {
@@ -127,9 +129,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "replica_takes_writes",
         level: High,
-        title: Words("A replica takes writes", "从库可写"),
+        title: Words("Replica is writable", "从库可写"),
         impact: Words(
-            "Whoever writes there by mistake makes it useless as a replica.",
+            "An accidental write makes the replica diverge from its primary.",
             "误写入会使其与主库数据不一致，无法再作为从库。",
         ),
         look: |facts| {
@@ -148,9 +150,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "failover_not_automatic",
         level: Medium,
-        title: Words("A dead primary is not replaced by itself", "未启用自动故障切换"),
+        title: Words("Automatic failover is disabled", "未启用自动故障切换"),
         impact: Words(
-            "Its shard stands still until somebody acts.",
+            "If a primary fails, its shard is unavailable until an operator intervenes.",
             "主库故障后，分片将停止服务直到人工处理。",
         ),
         look: |facts| {
@@ -165,9 +167,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "handover_open",
         level: High,
-        title: Words("A primary is being replaced", "主库正在切换中"),
+        title: Words("Failover or switchover in progress", "主库正在切换中"),
         impact: Words(
-            "Statements on the shard wait until it is done.",
+            "Statements on the shard wait until it completes.",
             "该分片上的语句会等待切换完成。",
         ),
         look: |facts| {
@@ -180,7 +182,7 @@ pub(super) const CHECKS: &[Check] = &[
     },
 ];
 
-/// Whether a server is one of several of its shard.
+/// Whether the server's shard has replicas.
 pub(super) fn replicated(facts: &Facts, server: &ServerFacts) -> bool {
     facts.shards.iter().any(|shard| shard.name == server.shard && shard.replicas > 0)
 }

@@ -1,4 +1,4 @@
-//! Tables: whether they are the same everywhere, can be moved, have room, and are spread evenly.
+//! Checks of tables: schema consistency, movability, AUTO_INCREMENT headroom, indexes and skew.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -9,24 +9,24 @@ use crate::inspection::{
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Percent of its numbers that a column may have given out.
+/// Percentage of its range that an AUTO_INCREMENT column may use before it is reported.
 const NUMBERS_MAX: u128 = 75;
-/// The fullest shard over the mean, in percent, from which on a table is uneven.
+/// Maximum size of the largest shard, in percent of the mean.
 const SKEW_MAX: u64 = 150;
-/// Smaller tables are not worth a word.
+/// Tables with fewer rows are not checked for skew.
 const SKEWED_ROWS_MIN: u64 = 100_000;
-/// Smaller shards neither.
+/// Size skew is not reported while the largest shard is smaller than this.
 const SKEWED_BYTES_MIN: u64 = 1_000_000_000;
-/// What nobody has used for so long is not needed.
+/// Minimum server uptime before an index is reported as unused.
 const UNUSED_S: u64 = 7 * 86_400;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "no_primary_key",
         level: Medium,
-        title: Words("A table has no primary key", "表没有主键"),
+        title: Words("Table has no primary key", "表没有主键"),
         impact: Words(
-            "It cannot be copied to another shard while it is in use, and replicas search whole tables for its changes.",
+            "It cannot be moved online, and replicas scan the whole table to apply its changes.",
             "无法在线迁移；从库应用变更时需要全表扫描。",
         ),
         look: |facts| {
@@ -52,9 +52,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "not_innodb",
         level: High,
-        title: Words("A table is not one of InnoDB", "表未使用 InnoDB 引擎"),
+        title: Words("Table does not use InnoDB", "表未使用 InnoDB 引擎"),
         impact: Words(
-            "Its changes are not undone by ROLLBACK and are lost in a crash.",
+            "Its changes cannot be rolled back and can be lost in a crash.",
             "不支持回滚，崩溃时会丢失数据。",
         ),
         look: |facts| {
@@ -69,26 +69,23 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "numbers_end",
         level: High,
-        title: Words("AUTO_INCREMENT numbers run out", "自增列即将用尽"),
-        impact: Words("From the last number on no row can be added.", "用尽后将无法插入新行。"),
+        title: Words("AUTO_INCREMENT is near its maximum", "自增列即将用尽"),
+        impact: Words("Inserts fail once the maximum is reached.", "用尽后将无法插入新行。"),
         look: numbers,
     },
     Check {
         id: "table_missing",
         level: High,
-        title: Words("A table is missing on a shard", "分片上缺少表"),
+        title: Words("Table is missing on a shard", "分片上缺少表"),
         impact: Words("Statements that reach that shard fail.", "访问该分片的语句会报错。"),
         look: missing,
     },
     Check {
         id: "table_unknown",
         level: Low,
-        title: Words(
-            "A server has a table that the cluster does not know",
-            "服务器上存在集群未登记的表",
-        ),
+        title: Words("Table on a server is not in the catalog", "服务器上存在集群未登记的表"),
         impact: Words(
-            "Proxies refuse statements on it, and backups omit it.",
+            "Proxies reject statements on it, and backups omit it.",
             "代理会拒绝访问该表，备份也不包含该表。",
         ),
         look: |facts| {
@@ -104,10 +101,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "collation_differs",
         level: High,
-        title: Words(
-            "The catalog has wrong collations for a table",
-            "元数据中表的排序规则与实际不符",
-        ),
+        title: Words("Table collations differ from the catalog", "元数据中表的排序规则与实际不符"),
         impact: Words(
             "Rows may be on the wrong shard, so queries can miss them and unique keys can hold duplicates.",
             "数据行可能位于错误的分片，导致查询遗漏或唯一键重复。",
@@ -123,7 +117,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "view_without_definer",
         level: Medium,
-        title: Words("A view has no recorded definer", "视图未记录定义者"),
+        title: Words("View has no recorded definer", "视图未记录定义者"),
         impact: Words(
             "A privilege on the view is enough to read and change its tables, regardless of who created it.",
             "无论由谁创建，只要拥有该视图的权限即可读写其基表。",
@@ -139,7 +133,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "definitions_differ",
         level: High,
-        title: Words("Shards have different columns of a table", "各分片的表结构不一致"),
+        title: Words("Table definition differs between shards", "各分片的表结构不一致"),
         impact: Words(
             "Rows cannot be merged or moved, and statements fail on some shards.",
             "结果无法合并，数据无法迁移，部分分片上的语句会报错。",
@@ -149,15 +143,15 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "index_twice",
         level: Low,
-        title: Words("An index is a part of another one", "存在冗余索引"),
-        impact: Words("It costs space and time with every write.", "浪费空间，并拖慢每次写入。"),
+        title: Words("Redundant index", "存在冗余索引"),
+        impact: Words("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
         look: |facts| indexes(facts, redundant),
     },
     Check {
         id: "index_unused",
         level: Low,
-        title: Words("An index was not used for a week", "索引一周内未被使用"),
-        impact: Words("It costs space and time with every write.", "浪费空间，并拖慢每次写入。"),
+        title: Words("Index unused for 7 days", "索引一周内未被使用"),
+        impact: Words("It uses space and slows down writes.", "浪费空间，并拖慢每次写入。"),
         look: |facts| {
             let counted = facts.primaries().all(|server| {
                 server.used_indexes.is_some() && server.counter("uptime") >= Some(UNUSED_S)
@@ -179,9 +173,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "rows_uneven",
         level: Medium,
-        title: Words("A table is spread unevenly", "表数据分布不均"),
+        title: Words("Table rows are unevenly distributed", "表数据分布不均"),
         impact: Words(
-            "One shard does most of the work and is full first.",
+            "One shard takes most of the load and fills up first.",
             "单个分片承担大部分负载，并最先写满。",
         ),
         look: |facts| facts.tables.iter().filter_map(|table| uneven_rows(facts, table)).collect(),
@@ -189,8 +183,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "bytes_uneven",
         level: Medium,
-        title: Words("A shard has much more data than the others", "分片数据量不均"),
-        impact: Words("Its disk is full first.", "该分片的磁盘会最先写满。"),
+        title: Words("Shard holds much more data than the others", "分片数据量不均"),
+        impact: Words("Its disk fills up first.", "该分片的磁盘会最先写满。"),
         look: uneven_bytes,
     },
 ];
@@ -207,7 +201,7 @@ fn name(table: &TableFacts) -> String {
     format!("{}.{}", table.database, table.name)
 }
 
-/// What is said of a table once, though several shards have it.
+/// Runs `look` on each primary's tables, and reports each table at most once.
 fn once(
     facts: &Facts,
     look: impl Fn(&ServerFacts, &ServerTable) -> Option<(String, Fix)>,
@@ -224,7 +218,7 @@ fn once(
     all.into_values().collect()
 }
 
-/// The largest number of a column's type; None where it is not one of whole numbers.
+/// The maximum value of an integer column type; `None` for other types.
 fn largest(column_type: &str) -> Option<u128> {
     let kind = column_type.split(['(', ' ']).next()?;
     let bits = match kind {
@@ -305,7 +299,7 @@ fn definitions(facts: &Facts) -> Vec<Found> {
     facts.tables.iter().filter_map(differs).collect()
 }
 
-/// Indexes of which something is to be said, each once.
+/// Runs `look` on each primary's secondary indexes, and reports each index at most once.
 fn indexes(
     facts: &Facts,
     look: impl Fn(&ServerIndex, &[ServerIndex]) -> Option<String>,
@@ -327,7 +321,7 @@ fn indexes(
     all.into_values().collect()
 }
 
-/// The index that makes this one needless. Of two with the same columns the first by name stays.
+/// Describes the index that makes `index` redundant. Of two duplicates, the first by name stays.
 fn redundant(index: &ServerIndex, all: &[ServerIndex]) -> Option<String> {
     if index.unique || index.kind != "BTREE" {
         return None;
@@ -345,7 +339,7 @@ fn redundant(index: &ServerIndex, all: &[ServerIndex]) -> Option<String> {
     Some(format!("({}) = {} ({})", index.columns.join(", "), by.name, by.columns.join(", ")))
 }
 
-/// The largest number over the mean, in percent.
+/// The maximum of `numbers`, in percent of their mean.
 fn skew(numbers: &[u64]) -> u64 {
     let sum: u64 = numbers.iter().sum();
     let most = numbers.iter().max().copied().unwrap_or(0);

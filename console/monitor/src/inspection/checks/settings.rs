@@ -1,4 +1,4 @@
-//! Settings that must be the same on all servers, since one statement runs on several of them.
+//! Checks of settings that must match on all servers, because one statement can run on several.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -12,9 +12,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "sql_mode_differs",
         level: High,
-        title: Words("Servers have different SQL modes", "各服务器的 sql_mode 不一致"),
+        title: Words("SQL modes differ between servers", "各服务器的 sql_mode 不一致"),
         impact: Words(
-            "The same statement is refused by one shard and changes values on another.",
+            "The same statement can fail on one shard and silently alter values on another.",
             "同一条语句可能在一个分片上报错，而在另一个分片上悄悄改变数据。",
         ),
         look: |facts| drift(facts, &["sql_mode"]),
@@ -22,9 +22,12 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "charset_differs",
         level: Medium,
-        title: Words("Servers have different character sets", "各服务器的字符集或排序规则不一致"),
+        title: Words(
+            "Character sets or collations differ between servers",
+            "各服务器的字符集或排序规则不一致",
+        ),
         impact: Words(
-            "New tables compare and sort texts in another way on some shards.",
+            "New tables compare and sort strings differently on some shards.",
             "新建表在不同分片上的比较和排序规则不同，结果可能不一致。",
         ),
         look: |facts| drift(facts, &["character_set_server", "collation_server"]),
@@ -33,11 +36,11 @@ pub(super) const CHECKS: &[Check] = &[
         id: "name_case_differs",
         level: High,
         title: Words(
-            "Names of tables are compared in different ways",
+            "lower_case_table_names differs between servers",
             "lower_case_table_names 不一致",
         ),
         impact: Words(
-            "A table that one server finds is missing on another.",
+            "A table name that resolves on one server may not resolve on another.",
             "同一张表在部分服务器上会因大小写而找不到。",
         ),
         look: |facts| fixed_drift(facts, "lower_case_table_names"),
@@ -45,7 +48,7 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "time_zone_differs",
         level: High,
-        title: Words("Servers have different time zones", "各服务器的时区不一致"),
+        title: Words("Time zones differ between servers", "各服务器的时区不一致"),
         impact: Words(
             "NOW() and TIMESTAMP values differ between shards.",
             "NOW() 和 TIMESTAMP 在不同分片上得到不同的时间。",
@@ -55,9 +58,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "version_differs",
         level: Medium,
-        title: Words("Servers have different versions", "各服务器的版本不一致"),
+        title: Words("Server versions differ", "各服务器的版本不一致"),
         impact: Words(
-            "A statement may be understood by some shards only, and replicas may stop.",
+            "Only some shards may support a statement, and replication may break.",
             "部分语句只有部分分片支持，主从复制也可能中断。",
         ),
         look: versions,
@@ -65,9 +68,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "isolation_differs",
         level: High,
-        title: Words("Servers have different isolation levels", "各服务器的事务隔离级别不一致"),
+        title: Words("Isolation levels differ between servers", "各服务器的事务隔离级别不一致"),
         impact: Words(
-            "A transaction sees changes of others on some shards and not on the rest.",
+            "A transaction sees concurrent changes on some shards but not on others.",
             "同一个事务在不同分片上看到的数据可见性不同。",
         ),
         look: |facts| drift(facts, &["tx_isolation", "transaction_isolation"]),
@@ -76,11 +79,11 @@ pub(super) const CHECKS: &[Check] = &[
         id: "packet_size_differs",
         level: Medium,
         title: Words(
-            "Servers take packets of different sizes",
+            "max_allowed_packet differs between servers",
             "各服务器的 max_allowed_packet 不一致",
         ),
         impact: Words(
-            "Large rows are stored on some shards and refused by others.",
+            "Large rows are accepted by some shards and rejected by others.",
             "大字段在部分分片上可写入，在另一些分片上被拒绝。",
         ),
         look: |facts| drift(facts, &["max_allowed_packet"]),
@@ -88,9 +91,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "results_differ",
         level: Medium,
-        title: Words("Settings that shape results differ", "影响计算结果的参数不一致"),
+        title: Words("Settings that affect query results differ", "影响计算结果的参数不一致"),
         impact: Words(
-            "Divisions, weeks and joined texts come out in another way on some shards.",
+            "Division, week numbers and GROUP_CONCAT give different results on some shards.",
             "除法精度、周数或 GROUP_CONCAT 的结果在不同分片上不同。",
         ),
         look: |facts| {
@@ -103,9 +106,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "lock_wait_differs",
         level: Low,
-        title: Words("Servers wait for locks for different times", "各服务器的锁等待时间不一致"),
+        title: Words("Lock wait timeouts differ between servers", "各服务器的锁等待时间不一致"),
         impact: Words(
-            "Statements over several shards give up at different moments.",
+            "A cross-shard statement times out at a different time on each shard.",
             "跨分片语句在各分片上超时的时间不同。",
         ),
         look: |facts| drift(facts, &["innodb_lock_wait_timeout", "lock_wait_timeout"]),
@@ -114,18 +117,18 @@ pub(super) const CHECKS: &[Check] = &[
         id: "timestamp_defaults_differ",
         level: Medium,
         title: Words(
-            "TIMESTAMP columns get different defaults",
+            "explicit_defaults_for_timestamp differs between servers",
             "explicit_defaults_for_timestamp 不一致",
         ),
         impact: Words(
-            "The same CREATE TABLE makes another column on some shards.",
+            "The same CREATE TABLE produces different TIMESTAMP columns on some shards.",
             "同一条建表语句在不同分片上得到不同的列定义。",
         ),
         look: |facts| fixed_drift(facts, "explicit_defaults_for_timestamp"),
     },
 ];
 
-/// The value that most servers have; of two as frequent ones that of the first server.
+/// The most common value among the servers. Ties go to the value seen first.
 fn usual(facts: &Facts, of: impl Fn(&ServerFacts) -> Option<String>) -> Option<String> {
     let mut counts: Vec<(String, usize)> = Vec::new();
     for value in facts.answering().filter_map(of) {
@@ -138,7 +141,7 @@ fn usual(facts: &Facts, of: impl Fn(&ServerFacts) -> Option<String>) -> Option<S
     counts.into_iter().find(|(_, count)| *count == most).map(|(value, _)| value)
 }
 
-/// Servers that are not as most others.
+/// Reports the servers whose value differs from the most common one.
 fn odd(
     facts: &Facts,
     of: impl Fn(&ServerFacts) -> Option<String>,
@@ -152,7 +155,7 @@ fn odd(
     facts.answering().filter_map(odd).collect()
 }
 
-/// Variables that can be set while a server runs.
+/// Reports drift in dynamic variables, which `SET GLOBAL` can fix.
 fn drift(facts: &Facts, names: &[&str]) -> Vec<Found> {
     let of_one = |name: &&str| {
         let value = |server: &ServerFacts| server.variable(name).map(str::to_owned);
@@ -164,7 +167,7 @@ fn drift(facts: &Facts, names: &[&str]) -> Vec<Found> {
     names.iter().flat_map(of_one).collect()
 }
 
-/// A variable that is read from the option file alone.
+/// Reports drift in a variable that can only be set in the option file.
 fn fixed_drift(facts: &Facts, name: &str) -> Vec<Found> {
     let value = |server: &ServerFacts| server.variable(name).map(str::to_owned);
     odd(facts, value, |server, value, usual| {
@@ -173,7 +176,7 @@ fn fixed_drift(facts: &Facts, name: &str) -> Vec<Found> {
     })
 }
 
-/// A value as SET takes it: numbers as they are.
+/// Formats a value for `SET`, quoting it unless it is a number.
 fn literal(value: &str) -> String {
     match value.parse::<f64>() {
         Ok(_) => value.to_owned(),
@@ -182,7 +185,7 @@ fn literal(value: &str) -> String {
 }
 
 fn time_zones(facts: &Facts) -> Vec<Found> {
-    // What SYSTEM means is up to the machine.
+    // SYSTEM means the host's time zone.
     let zone = |server: &ServerFacts| {
         let zone = match server.variable("time_zone")? {
             "SYSTEM" => server.variable("system_time_zone")?,
@@ -201,7 +204,7 @@ fn time_zones(facts: &Facts) -> Vec<Found> {
     })
 }
 
-/// `10.11` of `10.11.19-MariaDB-log`.
+/// Compares release series, such as `10.11` for `10.11.19-MariaDB-log`.
 fn versions(facts: &Facts) -> Vec<Found> {
     let series = |server: &ServerFacts| {
         let version = server.variable("version")?;

@@ -1,4 +1,4 @@
-//! What statements cost, as the proxy of the process that inspects has seen it.
+//! Checks of statement statistics, as recorded by the inspecting process's own proxy.
 
 use crate::inspection::{
     Check, Fix, Found,
@@ -7,20 +7,20 @@ use crate::inspection::{
     facts::DigestFacts,
 };
 
-/// A digest that ran less often says nothing.
+/// Digests with fewer calls are ignored.
 const CALLS_MIN: u64 = 20;
-/// From here on statements are slow.
+/// The p99 latency at which a digest counts as slow.
 const SLOW_MS: u64 = 1_000;
-/// Calls of all digests before anything is said of their shards.
+/// Minimum total number of calls for the cross-shard ratio check to apply.
 const ALL_CALLS_MIN: u64 = 1_000;
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "slow_statement",
         level: Medium,
-        title: Words("A statement is slow again and again", "存在频繁出现的慢 SQL"),
+        title: Words("Statement is repeatedly slow", "存在频繁出现的慢 SQL"),
         impact: Words(
-            "Its clients wait, and so do others for what it uses.",
+            "It delays its clients and uses resources that other statements need.",
             "应用等待，并占用其他语句所需的资源。",
         ),
         look: |facts| {
@@ -35,8 +35,8 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "failing_statement",
         level: Medium,
-        title: Words("A statement fails often", "存在频繁报错的 SQL"),
-        impact: Words("An application does not do what it should.", "应用功能可能异常。"),
+        title: Words("Statement fails frequently", "存在频繁报错的 SQL"),
+        impact: Words("An application may be malfunctioning.", "应用功能可能异常。"),
         look: |facts| {
             let fails = |one: &&DigestFacts| one.calls >= CALLS_MIN && one.errors * 10 >= one.calls;
             let found = |one: &DigestFacts| {
@@ -48,9 +48,9 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "scattered_statements",
         level: Low,
-        title: Words("Most statements go to several shards", "多数语句需要访问多个分片"),
+        title: Words("Most statements are cross-shard", "多数语句需要访问多个分片"),
         impact: Words(
-            "More shards make them no faster; the shard key may be the wrong one.",
+            "Adding shards will not speed them up; the shard key may be a poor fit.",
             "增加分片不会带来提速；分片键可能选择不当。",
         ),
         look: |facts| {

@@ -1,4 +1,4 @@
-//! Every check finds what it is for, and is silent about a cluster that is as it should be.
+//! Tests that each check detects its own problem and reports nothing on a healthy cluster.
 
 use super::all;
 use crate::inspection::{Facts, check::Place, facts::*, report::inspect};
@@ -77,7 +77,7 @@ fn index(name: &str, columns: &[&str], unique: bool) -> ServerIndex {
     }
 }
 
-/// A cluster that nothing is to be said of.
+/// Facts of a healthy cluster.
 fn good() -> Facts {
     let shard = |name: &str| ShardFacts {
         name: name.to_owned(),
@@ -127,7 +127,7 @@ fn good() -> Facts {
     }
 }
 
-/// Breaks one thing, and names the check that is for it.
+/// A check id and a mutation that should trigger only that check.
 type Case = (&'static str, fn(&mut Facts));
 
 fn set(facts: &mut Facts, name: &str, value: &str) {
@@ -283,7 +283,7 @@ const CLUSTER: &[Case] = &[
     ("audit_broken", |facts| facts.audit_broken_at = Some(12)),
 ];
 
-/// Spreads everything over three zones.
+/// Distributes servers and metadata nodes over three zones.
 fn place(facts: &mut Facts) {
     let zones = || ["a", "b", "c"].into_iter().cycle().map(|zone| Some(zone.to_owned()));
     facts.servers.iter_mut().zip(zones()).for_each(|(server, zone)| server.zone = zone);

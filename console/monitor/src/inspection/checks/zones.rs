@@ -1,4 +1,4 @@
-//! Zones: whether the cluster outlives the loss of one. Nothing is said where there are not at least two.
+//! Checks that the cluster survives the loss of a zone. They apply only with two or more zones.
 
 use crate::inspection::{
     Check, Facts, Fix, Found,
@@ -13,7 +13,7 @@ pub(super) const CHECKS: &[Check] = &[
         level: High,
         title: Words("All servers of a shard are in one zone", "分片的所有服务器位于同一可用区"),
         impact: Words(
-            "When that zone is lost, so is the shard.",
+            "Losing that zone loses the shard.",
             "该可用区故障时，整个分片不可用，数据可能丢失。",
         ),
         look: |facts| {
@@ -34,9 +34,10 @@ pub(super) const CHECKS: &[Check] = &[
     Check {
         id: "metadata_in_one_zone",
         level: Medium,
-        title: Words("Most metadata nodes are in one zone", "多数元数据节点位于同一可用区"),
+        title: Words("A majority of metadata nodes is in one zone", "多数元数据节点位于同一可用区"),
         impact: Words(
-            "When that zone is lost, nobody takes over from its servers, and the others stop some seconds later.",
+            "Losing that zone loses quorum: no failover is possible, and the remaining proxies \
+             stop serving seconds later.",
             "该可用区故障时无法选出多数，既不能切换主库，其余代理也会在租约到期后停止服务。",
         ),
         look: |facts| {

@@ -1,5 +1,5 @@
-//! Properties of moves: whatever is accepted, in whatever order, each key has one owner that
-//! only a switch changes, and no two moves have a key in common; and the refusals.
+//! Tests of moves: under any accepted sequence of changes, each key has one owner that only a
+//! cutover changes, and no two moves share a key. Also covers rejections.
 
 use super::*;
 use crate::{
@@ -26,7 +26,7 @@ fn create_job() -> Change {
     Change::CreateJob { kind, summary, created_unix_s: 1, state: state(JobPhase::Planned) }
 }
 
-/// Three shards, a table of each sharding function in a group of its own, and two jobs.
+/// Returns a catalog with three shards, one table per sharding function, and two jobs.
 fn moving() -> Catalog {
     let mut catalog = catalog();
     catalog.apply(&add_shard("s3")).unwrap();
@@ -55,7 +55,7 @@ fn moving() -> Catalog {
 #[derive(Clone, Debug)]
 enum Step {
     Begin(u64, NewMove),
-    /// The move, in order of ids; how old the state is that was seen; the next state.
+    /// The move's index in id order, whether the expected state is stale, and the next state.
     Set(usize, bool, Option<MoveState>),
     Other(Change),
 }
@@ -104,7 +104,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// The owners of keys of all kinds, looked up by the placements.
+/// Returns the owners of a sample of keys in every group.
 fn owners(catalog: &Catalog) -> BTreeMap<(GroupId, i128), Option<ShardId>> {
     let mut owners = BTreeMap::new();
     for (id, group) in &catalog.groups {
@@ -116,7 +116,7 @@ fn owners(catalog: &Catalog) -> BTreeMap<(GroupId, i128), Option<ShardId>> {
     owners
 }
 
-/// Makes a step into a change of this catalog.
+/// Converts a step into a change for this catalog.
 fn change_of(catalog: &Catalog, step: &Step) -> Option<Change> {
     match step {
         Step::Begin(job, new) => {
@@ -131,7 +131,7 @@ fn change_of(catalog: &Catalog, step: &Step) -> Option<Change> {
     }
 }
 
-/// The move that a change switches from one owner to the other.
+/// Returns the move that `change` cut over or rolled back, if any.
 fn switched(before: &Catalog, after: &Catalog, change: &Change) -> Option<UnitMove> {
     let Change::SetMove { id, .. } = change else { return None };
     let (old, new) = (before.moves.get(id)?, after.moves.get(id)?);
@@ -267,7 +267,7 @@ fn what_cannot_be_moved_is_refused() {
     assert!(text(begin(&mut catalog, vec![slots(0..9, 1, 7)])).contains("'s7' does not exist"));
     let twice = vec![slots(0..9, 1, 3), slots(8..20, 1, 2)];
     let before = catalog.clone();
-    assert!(text(begin(&mut catalog, twice)).contains("move m1 of job j1 has some of them"));
+    assert!(text(begin(&mut catalog, twice)).contains("overlap move m1 of job j1"));
     assert_eq!(catalog, before);
     begin(&mut catalog, vec![slots(0..9, 1, 3)]).unwrap();
     let stale = Change::SetMove {
@@ -275,7 +275,7 @@ fn what_cannot_be_moved_is_refused() {
         from: (MoveState::Incoming, Epoch(1)),
         to: Some(MoveState::Held),
     };
-    assert!(text(catalog.apply(&stale)).contains("move m1 is incoming since"));
+    assert!(text(catalog.apply(&stale)).contains("m1 changed concurrently and is now incoming"));
     assert!(text(catalog.apply(&Change::RemoveShard { id: ShardId(3) })).contains("move m1"));
 }
 
@@ -297,7 +297,7 @@ fn tables_of_a_moving_group_keep_their_definition() {
         Change::CreateTable { table: definition("z", &[("k", "int")]), sharding: colocated },
     ] {
         let refused = catalog.apply(&change).unwrap_err().to_string();
-        assert!(refused.contains("'d.a' cannot be changed: job j1 moves rows"), "{refused}");
+        assert!(refused.contains("'d.a' cannot be changed: job j1 is moving rows"), "{refused}");
     }
     catalog.apply(&Change::DropTable { database, name: "b".to_owned() }).unwrap();
 }

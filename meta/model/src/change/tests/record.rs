@@ -1,4 +1,4 @@
-//! Records: written from what was seen, within their limits, and no reason to plan anew.
+//! Tests of records: compare-and-set writes, size limits, and that plans stay valid.
 
 use super::*;
 use crate::record::RECORD_BYTES_MAX;

@@ -1,5 +1,5 @@
-//! A table that is spread anew: what it meets on the way, what it refuses, and that each row has one way
-//! to go.
+//! Tests of resharding: state transitions, conflicts with other changes, rejections, and that each
+//! row has exactly one destination.
 
 use super::*;
 use crate::{
@@ -28,7 +28,7 @@ fn job(catalog: &mut Catalog, kind: JobKind) -> JobId {
     catalog.apply(&change).unwrap().job.unwrap()
 }
 
-/// Two shards and `t (a, b)` with both columns in its primary key, by hash of `a`.
+/// Returns a catalog with two shards and `t (a, b)`, keyed on both and hashed on `a`.
 fn with_table() -> (Catalog, TableId) {
     let mut catalog = catalog();
     let mut table = definition("t", &[("a", "int"), ("b", "int")]);
@@ -147,7 +147,7 @@ fn what_cannot_be_spread_so_is_refused() {
         units: vec![RangeUnit { less_than: Some(int_key(0)), shard: ShardId(1) }],
     };
     for (sharding, words) in [
-        (sharded(&["b"], part, None), "no owner"),
+        (sharded(&["b"], part, None), "no shard would own"),
         (sharded(&["b"], ShardingFunction::Hash, Some("t")), "itself"),
         (sharded(&["c"], ShardingFunction::Hash, None), "no column 'c'"),
     ] {
@@ -176,7 +176,7 @@ fn owner(catalog: &Catalog, one: &Reshard, kind: &TableKind) -> RowOwner {
 }
 
 proptest! {
-    /// A row is where it was, or it goes one way.
+    /// A row either stays on its shard or belongs to exactly one source and target pair.
     #[test]
     fn each_row_has_one_way(a in -50_i128..50, b in -50_i128..50, broadcast: bool) {
         let (mut catalog, table) = with_table();

@@ -1,4 +1,4 @@
-//! Schema changes: who excludes whom, what may be taken back, and what the catalog becomes at the end.
+//! Tests of schema changes: mutual exclusion, releasing holds, and the resulting catalog.
 
 use super::*;
 use crate::{
@@ -72,7 +72,7 @@ fn what_names_the_same_waits() {
     }
     let other = SchemaObject::Table("d".to_owned(), "u".to_owned());
     assert!(catalog.check(&new(&catalog, &[other], Vec::new())).is_ok());
-    // Nor do shards come or rows move meanwhile.
+    // Shards cannot be added, nor rows moved, during a schema change.
     assert!(matches!(catalog.check(&add_shard("s9")), Err(ChangeError::SchemaChanges { .. })));
     assert_eq!(catalog.jobs[&begun.job.unwrap()].state.phase, JobPhase::Preparing);
 }
@@ -105,7 +105,7 @@ fn what_only_locks_is_taken_back_and_what_runs_is_not() {
     let mut other = catalog.clone();
     let released = other.apply(&release(locking)).unwrap().epoch;
     assert!(other.schema_hold_of(table).is_none());
-    // Whoever locked does not go on then.
+    // After the release, the driver cannot advance from its stale stage.
     let running = SchemaStage::Running { before: BTreeMap::new(), back: false };
     assert!(other.apply(&set(id, locking, running.clone())).is_err());
     assert!(other.apply(&set(id, released, SchemaStage::Locking)).is_ok());

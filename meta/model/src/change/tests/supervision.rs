@@ -1,4 +1,4 @@
-//! Handovers: one at a time, from what was seen, to a replica.
+//! Tests of handovers: one at a time, by compare-and-set, and only to a replica.
 
 use super::*;
 use crate::supervision::{HandoverKind, NOTES_MAX, NoteKind};
@@ -40,7 +40,7 @@ fn the_primary_changes_in_a_handover_from_what_was_seen() {
     ));
     assert!(matches!(catalog.apply(&set_primary(since, 1, 9)), Err(ChangeError::NoReplica { .. })));
     catalog.apply(&set_primary(since, 1, 3)).unwrap();
-    // Another one that saw the old primary is too late.
+    // A second caller that still expects the old primary is rejected.
     assert!(matches!(
         catalog.apply(&set_primary(since, 1, 2)),
         Err(ChangeError::PrimaryMoved { .. })

@@ -1,12 +1,12 @@
-//! Properties of units: assigning them changes the owners of their keys alone, and the tests
-//! of overlap and of ownership agree with looking at every key.
+//! Property tests of units: assignment changes the owners of their keys only, and the overlap and
+//! ownership checks agree with enumerating every key.
 
 use super::*;
 use crate::placement::even_hash;
 use proptest::{collection::vec, prelude::*};
 
 const INT: KeyType = KeyType::Integer { min: -1_000, max: 1_000 };
-/// Keys that are looked at one by one; bounds and values lie well inside.
+/// The keys that are enumerated. Generated bounds and values lie well inside this range.
 const KEYS: std::ops::Range<i128> = -25..25;
 
 fn key(value: i128) -> Key {
@@ -73,7 +73,7 @@ fn values() -> impl Strategy<Value = Units> {
     ]
 }
 
-/// A placement and two units of its function.
+/// Generates a placement and two sets of units for its sharding function.
 fn case() -> impl Strategy<Value = (Placement, Units, Units)> {
     let even = (1_u32..5)
         .prop_map(|count| even_hash(&(1..=count).map(ShardId).collect::<Vec<_>>()).unwrap());
@@ -124,8 +124,8 @@ proptest! {
 
     #[test]
     fn owning_all_is_owning_each((placement, units, _) in case()) {
-        // Nobody owns what lies above the last bound, or below all keys that are looked at
-        // somebody else may.
+        // Enumerate the whole type: keys above the last bound have no owner, and keys below `KEYS`
+        // may have a different one.
         let owners: BTreeSet<Option<ShardId>> = (-1_000..=1_000)
             .filter(|value| units.contains(&key(*value), &[INT]))
             .map(|value| placement.owner(&key(value), &[INT]))
@@ -135,7 +135,7 @@ proptest! {
             let every = owners.iter().all(|owner| *owner == Some(shard));
             let owns = placement.owns_all(&units, &[INT], shard);
             prop_assert!(!owns || every);
-            // The looked-at keys do not reach every slot.
+            // The enumerated keys do not cover every slot.
             prop_assert!(is_hash || owns == (every && !owners.is_empty()));
         }
     }

@@ -1,11 +1,11 @@
-//! No session sees what another one set: sessions take turns on a few connections of a
-//! simulated server, which carries out the restore commands.
+//! Tests that no session sees another's settings. Sessions share a few connections to a simulated
+//! server, which executes the restore commands.
 
 use crate::state::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A connection of a server that knows just enough of SET, COM_INIT_DB and SET NAMES.
+/// A simulated connection that implements just enough of SET, COM_INIT_DB and SET NAMES.
 #[derive(Clone, Debug, PartialEq)]
 struct Simulated {
     database: Option<String>,
@@ -62,7 +62,7 @@ impl Simulated {
         let parts = split(assignment, '=');
         let (name, value) = (parts[0].as_str(), parts[1..].join("="));
         if let Some(name) = name.strip_prefix("@@session.") {
-            // Two names of one variable.
+            // Two names for the same variable.
             let name = if name == "tx_isolation" { "transaction_isolation" } else { name };
             if value == "DEFAULT" {
                 self.variables.remove(name);
@@ -118,7 +118,7 @@ impl Simulated {
     }
 }
 
-/// Split at `separator` outside of backticks, apostrophes and parentheses.
+/// Splits at `separator`, except inside backticks, single quotes and parentheses.
 fn split(text: &str, separator: char) -> Vec<String> {
     let (mut parts, mut quote, mut depth) = (vec![String::new()], None, 0);
     for character in text.chars() {
@@ -223,7 +223,7 @@ proptest! {
             prop_assert!(restore.commands.len() <= 4);
             restore.commands.iter().for_each(|command| server.run(command));
             prop_assert_eq!(&*server, &Simulated::expected(wanted));
-            // The statement runs: what was for one transaction is used up.
+            // Running the statement consumes the one-time transaction characteristics.
             server.next_transaction = None;
             wanted.set_next_transaction(None);
             *applied = wanted.clone();

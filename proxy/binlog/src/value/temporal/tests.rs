@@ -1,4 +1,4 @@
-//! Packed and old forms of times, with values that were read off real servers.
+//! Tests of the packed and pre-5.6 temporal formats, with values captured from real servers.
 
 use super::*;
 use bytes::Bytes;

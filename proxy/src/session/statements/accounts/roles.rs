@@ -1,4 +1,4 @@
-//! Roles: made, granted and taken on. A session has the rights of those that it has taken on beside its account's own.
+//! Creating, granting and activating roles. Active roles add their privileges to the account's.
 
 use super::{Book, NOT_THERE, THERE_ALREADY, new_user};
 use crate::{error::SqlError, session::Session};
@@ -33,7 +33,7 @@ impl Session {
         Ok(())
     }
 
-    /// What a session begins with.
+    /// Activates the account's default roles, as at login.
     pub(crate) fn take_default_roles(&mut self) {
         self.roles = defaults(self.exec.catalog().users.get(&self.user).map(AsRef::as_ref));
         self.note_roles();
@@ -52,7 +52,7 @@ impl Session {
             };
     }
 
-    /// Whether the account may grant all of these roles by an option of its own.
+    /// Whether the account holds all of these roles WITH ADMIN OPTION.
     pub(super) fn may_grant_roles(&self, roles: &[String]) -> bool {
         let catalog = self.exec.catalog();
         let own = catalog.users.get(&self.user);
@@ -68,7 +68,7 @@ fn defaults(account: Option<&User>) -> Vec<String> {
     roles.filter(|(_, role)| role.is_default).map(|(name, _)| name.clone()).collect()
 }
 
-/// What SHOW GRANTS says of an account whose session has taken on these roles. A role has its own at all times.
+/// Returns the rows of SHOW GRANTS. `taken` lists the active roles; a role's own are always active.
 pub(super) fn grants(account: &User, catalog: &Catalog, taken: &[String]) -> Vec<String> {
     let named = |user: &User| match user.admission.is_role {
         true => quote_identifier(&user.name),
@@ -102,13 +102,13 @@ impl Book<'_> {
         self.user(name).filter(|user| user.admission.is_role)
     }
 
-    /// The account of a name, or the session's own.
+    /// Returns the named account, or the session's own for `None`.
     fn account_or_own(&self, name: Option<&str>) -> Result<User, SqlError> {
-        // A role may have roles too.
+        // Roles can be granted to roles too.
         self.user(name.unwrap_or(self.own)).ok_or_else(SqlError::no_such_account)
     }
 
-    /// Those that are there already.
+    /// Creates the roles. Returns the names that failed because they already exist.
     pub(super) fn create_roles(
         &mut self,
         roles: &[String],
@@ -141,7 +141,7 @@ impl Book<'_> {
         Ok(failed)
     }
 
-    /// Those that are not there. Who had one has it no more.
+    /// Drops the roles and revokes them from all accounts. Returns the unknown names.
     pub(super) fn drop_roles(&mut self, roles: &[String], if_exists: bool) -> Vec<String> {
         let mut failed = Vec::new();
         for name in roles {
@@ -188,7 +188,7 @@ impl Book<'_> {
         Ok(())
     }
 
-    /// Whether a role is another one, or has it by others.
+    /// Whether `role` is `other` or inherits it, directly or indirectly.
     fn reaches(&self, role: &str, other: &str) -> bool {
         let (mut seen, mut next) = (Vec::new(), vec![role.to_owned()]);
         while let Some(name) = next.pop() {
@@ -255,5 +255,5 @@ impl Book<'_> {
     }
 }
 
-/// What a note about a role has for a number, beside that about a user.
+/// Offset from the error number of a note about a user to that of the same note about a role.
 const ROLES_AFTER_USERS: u16 = 2;

@@ -1,5 +1,5 @@
-//! A schema change from the session's side: it is written into the catalog, somebody drives it, and the session
-//! waits. What another one names waits until that is over, and is prepared anew.
+//! The session's side of a schema change: it registers the change in the catalog and waits for the
+//! driver. If another change holds the same objects, it waits for that and prepares again.
 
 use super::{check_rests, prepare::Prepared, reshard};
 use crate::{
@@ -24,17 +24,17 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// How long a schema change may hold others up while it waits for open transactions and for the servers, where the
-/// session does not say less.
+/// How long a schema change may block others while it waits for open transactions and for the
+/// servers, unless the session's timeout is shorter.
 const HOLD_MAX: Duration = Duration::from_secs(50);
-/// How long it waits behind other schema changes, where the session does not say: a server's `lock_wait_timeout`.
+/// Maximum wait behind other schema changes; the servers' default `lock_wait_timeout`.
 const WAIT: Duration = Duration::from_secs(86_400);
-/// How long it takes at most to drop a table that nobody uses.
+/// Timeout for dropping an unused table.
 const CLEARING_MAX: Duration = Duration::from_secs(10);
-/// A statement may be long.
+/// Maximum length of the statement summary, in bytes.
 const SUMMARY_BYTES_MAX: usize = 400;
 
-/// What is to be done, before it is known under which settings and by whom.
+/// A prepared schema change, without its owner and session settings.
 pub(super) struct Wanted {
     pub(super) objects: BTreeSet<SchemaObject>,
     pub(super) tables: BTreeSet<TableId>,
@@ -45,14 +45,14 @@ pub(super) struct Wanted {
     pub(super) also: Vec<String>,
     pub(super) fill: Option<SchemaFill>,
     pub(super) changes: Vec<Change>,
-    /// Tables that it needs, which are made before by changes of their own.
+    /// Prerequisite tables, created first by separate schema changes.
     pub(super) first: Vec<(TableName, Wanted)>,
-    /// Tables that are of no use once it is made.
+    /// Tables to drop once the change is complete.
     pub(super) behind: Vec<TableName>,
 }
 
 impl Wanted {
-    /// The same as the catalog takes it.
+    /// Converts the change into the form that the catalog accepts.
     pub(super) fn asked_by(self, owner: Incarnation, settings: SchemaSettings) -> NewSchemaChange {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let Wanted { objects, tables, online, forward, back, told, also, fill, changes, .. } = self;
@@ -65,13 +65,13 @@ impl Wanted {
     }
 }
 
-/// A table as an object of schema changes.
+/// Returns the schema object for a table.
 pub(super) fn object(table: &TableName) -> SchemaObject {
     SchemaObject::Table(table.database.clone(), table.table.clone())
 }
 
 impl Session {
-    /// Prepares a schema change and makes it.
+    /// Prepares and applies a schema change.
     pub(super) async fn change_schema(
         &mut self,
         ddl: &Ddl,
@@ -91,7 +91,7 @@ impl Session {
                     return Ok(());
                 }
             };
-            // Its driver waits until nobody uses this one.
+            // The driver waits until this catalog snapshot is released.
             drop(catalog);
             if self.made_with_tables(*wanted, deadline).await? {
                 return Ok(());
@@ -99,7 +99,7 @@ impl Session {
         }
     }
 
-    /// The same with the tables that it needs, and without those that it leaves behind.
+    /// Like [`Session::made`], but also creates prerequisite tables and drops obsolete ones.
     async fn made_with_tables(
         &mut self,
         mut wanted: Wanted,
@@ -122,16 +122,16 @@ impl Session {
             useless = there;
         }
         for table in &useless {
-            // One that a change uses by now which somebody else drives to its end stays.
+            // The table stays if a change that another driver is completing uses it.
             let dropped = self.drop_table(table, Instant::now() + CLEARING_MAX).await;
             if let Err(Failure::Sql(error)) = dropped {
-                tracing::warn!(%error, table = %table.table, "a table of an index is left");
+                tracing::warn!(%error, table = %table.table, "cannot drop an unused global index table");
             }
         }
         made
     }
 
-    /// Drops tables, one after the other: a server that drops several at once may drop some of them alone.
+    /// Drops tables one at a time, because a multi-table DROP may partly succeed on a server.
     pub(super) async fn drop_tables(
         &mut self,
         tables: &[TableName],
@@ -154,7 +154,7 @@ impl Session {
             for table in there {
                 match self.drop_table(table, deadline).await {
                     Ok(()) => {}
-                    // The table that refers to it may be one of these.
+                    // The referencing table may be among those being dropped.
                     Err(Failure::Sql(error)) if REFERRED_TO.contains(&error.number) => {
                         left.push((table, error));
                     }
@@ -184,7 +184,7 @@ impl Session {
             }
             let found = found.id;
             if catalog.is_global_index(found) {
-                let instead = "drop it by DROP INDEX name ON its table";
+                let instead = "use DROP INDEX name ON the indexed table";
                 return Err(super::global::is_one(&table.table, instead).into());
             }
             let indexes = catalog.global_indexes_of(found);
@@ -217,7 +217,7 @@ impl Session {
         }
     }
 
-    /// Begins the job that spreads a table anew.
+    /// Starts the job that reshards a table.
     pub(super) async fn reshard(
         &mut self,
         wanted: super::reshard::Wanted<'_>,
@@ -227,7 +227,7 @@ impl Session {
         let check = catalog.check_table_rests(&wanted.table.database, &wanted.table.table);
         check.map_err(|error| SqlError::table_moves(error.to_string()))?;
         let job: JobId = reshard::begin_reshard(&mut self.exec, &catalog, wanted).await?;
-        // Its job waits for everybody who holds an older catalog.
+        // The job waits until all older catalog snapshots are released.
         drop::<(_, std::sync::Arc<Catalog>)>((at_rest, catalog));
         match wanted.background {
             true => reshard::note_job(&mut self.exec, job),
@@ -237,14 +237,14 @@ impl Session {
     }
 }
 
-/// Until when a schema change waits for its turn.
+/// Returns the deadline for waiting behind other schema changes.
 pub(super) fn schema_deadline(exec: &Executor) -> Instant {
     let set = exec.state.variable("lock_wait_timeout");
     let set = set.and_then(|seconds| seconds.as_str().parse().ok()).map(Duration::from_secs);
     Instant::now() + set.unwrap_or(WAIT).min(WAIT)
 }
 
-/// Makes a schema change; false when another one was in its way, so that it is to be prepared anew.
+/// Applies a schema change. Returns false after a conflict: the caller must prepare it again.
 pub(super) async fn apply(
     exec: &mut Executor,
     wanted: Wanted,
@@ -262,11 +262,11 @@ pub(super) async fn apply(
         Ok(applied) => applied.first_move,
         Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
             if Instant::now() >= deadline {
-                return Err(SqlError::held_up("another schema change (SHOW JOBS)").into());
+                return Err(SqlError::held_up("another schema change (see SHOW JOBS)").into());
             }
             exec.registration.set_state("waiting for a schema change");
             let shared = exec.shared.clone();
-            // Whoever prepares holds a catalog, which the other one may be waiting for.
+            // Preparing holds a catalog snapshot, which the other change may be waiting for.
             let wait = async {
                 while epochs.changed().await.is_ok() {
                     let catalog = shared.meta.catalog();
@@ -287,7 +287,7 @@ pub(super) async fn apply(
             return Err(SqlError::metadata_unavailable(operation, &error.to_string()).into());
         }
     };
-    let id = id.ok_or_else(|| SqlError::internal("a schema change without a number"))?;
+    let id = id.ok_or_else(|| SqlError::internal("the schema change was not assigned an id"))?;
     let shared = exec.shared.clone();
     let deadline = deadline.min(Instant::now() + HOLD_MAX);
     let mut asked = schema_change::begin(&shared, id, me, deadline);
@@ -302,7 +302,8 @@ pub(super) async fn apply(
         }
         Ok(Ok(Err(error))) => Err(error.into()),
         Ok(Err(_)) => {
-            Err(SqlError::held_up("the end of this proxy; SHOW JOBS says how far it is").into())
+            Err(SqlError::held_up("the shutdown of this proxy (check the progress with SHOW JOBS)")
+                .into())
         }
         Err(failure) => {
             asked.give_up();
@@ -311,5 +312,5 @@ pub(super) async fn apply(
     }
 }
 
-/// What a server says of a table that a foreign key refers to.
+/// Server error numbers for a table that a foreign key references.
 const REFERRED_TO: [u16; 3] = [1217, 1451, 3730];

@@ -19,7 +19,7 @@ use shardline_model::{
 use shardline_router::{definer::Clauses, expand, lexer::SqlMode, plan::TableName, utf8_literal};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Undoes nothing.
+/// A no-op rollback statement.
 const NOTHING: &str = "DO 0";
 
 /// The schema change for CREATE DATABASE. If a shard has the database, the others get one like it.
@@ -49,7 +49,7 @@ pub(super) async fn register(shared: &Arc<Shared>, database: &str) -> Vec<String
     let mut waiting = match unregistered(shared, database).await {
         Ok(found) => found.into_iter().collect::<Vec<_>>(),
         Err(error) => {
-            return vec![format!("Cannot look for existing tables: {}", error.message_text())];
+            return vec![format!("Cannot list the existing tables: {}", error.message_text())];
         }
     };
     // Tables come first. A view that uses a later one is tried again.
@@ -72,7 +72,7 @@ pub(super) async fn register(shared: &Arc<Shared>, database: &str) -> Vec<String
     }
 }
 
-/// The shards that have each unknown object, by whether it is a view and its name.
+/// Maps each unregistered object, as (is a view, name), to the shards that have it.
 async fn unregistered(
     shared: &Shared,
     database: &str,
@@ -151,7 +151,8 @@ async fn owner(shared: &Shared, name: &TableName, shards: &[ShardId]) -> Result<
                 several.iter().map(|shard| catalog.shard_name(*shard)).collect();
             Err(SqlError::not_supported(
                 format!("it has rows on several shards ({})", names.join(", ")),
-                "merge them on one of these servers, then run CREATE DATABASE IF NOT EXISTS again",
+                "merge the rows onto one of these servers, then run CREATE DATABASE IF NOT \
+                 EXISTS again",
             ))
         }
     }
@@ -169,9 +170,12 @@ fn view_change(
     create: &str,
 ) -> Result<(String, Change), SqlError> {
     let select = expand::of_create(create).ok_or_else(|| {
-        SqlError::not_supported("the view's text is not in UTF-8", "create it again in utf8mb4")
+        SqlError::not_supported(
+            "the view definition is not in UTF-8",
+            "recreate the view in utf8mb4",
+        )
     })?;
-    // The server's accounts are not the cluster's, so its definer counts only if the cluster has it.
+    // Server accounts are not cluster accounts: keep the definer only if the cluster has it.
     let definer = Some(Clauses::of(create.as_bytes(), SqlMode::default()).or_default(""));
     let definer = definer.filter(|definer| {
         catalog.version >= ClusterVersion(3)

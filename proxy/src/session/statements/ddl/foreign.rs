@@ -1,5 +1,5 @@
-//! Foreign keys are checked by the servers, each for the rows that it has. So they may lead only to where
-//! a row's parent is on the row's own shard. Pure.
+//! Foreign key validation. Each server enforces foreign keys on its own rows only, so a foreign key
+//! is allowed only if the parent row is always on the child row's shard. No I/O.
 
 use crate::{cluster::schema::TextRow, error::SqlError};
 use shardline_model::{
@@ -12,15 +12,15 @@ use shardline_router::{plan::TableName, utf8_literal};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ForeignKey {
     name: String,
-    /// Database and table of both ends.
+    /// Database and name of the child table; `parent` likewise.
     child: (String, String),
     parent: (String, String),
-    /// A column and the one it refers to.
+    /// Pairs of referencing and referenced columns.
     columns: Vec<(String, String)>,
 }
 
 impl ForeignKey {
-    /// The same with a table's own name in the place of its copy's. A name without a database is one of the copy's.
+    /// Replaces the dry-run copy's name, and its database in unqualified names, with the table's.
     pub(crate) fn of_copy(mut self, copy: &TableName, table: &TableName) -> Self {
         for (database, name) in [&mut self.child, &mut self.parent] {
             if *database == copy.database {
@@ -30,23 +30,23 @@ impl ForeignKey {
                 }
             }
         }
-        // A name that the server has made of the copy's.
+        // The server may have derived the constraint name from the copy's name.
         self.name = self.name.replace(&copy.table, &table.table);
         self
     }
 }
 
-/// The query for the foreign keys of a table. With both names given a server reads this table's definition alone.
+/// The query for a table's foreign keys. Given both names, a server opens only that table.
 pub(crate) fn own_sql(table: &TableName) -> String {
     usage_sql("table_schema", "table_name", table)
 }
 
-/// The query for the foreign keys that lead to a table.
+/// The query for the foreign keys that reference a table.
 pub(crate) fn leading_sql(table: &TableName, mariadb: bool) -> String {
     if !mariadb {
         return usage_sql("referenced_table_schema", "referenced_table_name", table);
     }
-    // MariaDB reads the definitions of all tables for the standard's view. InnoDB has a list, of names as in files.
+    // MariaDB opens every table for the standard view. InnoDB's list uses the filename encoding.
     let encoded = |name: &str| {
         format!("CONVERT(CONVERT({} USING filename) USING binary)", utf8_literal(name))
     };
@@ -84,7 +84,7 @@ fn usage_sql(schema: &str, name: &str, table: &TableName) -> String {
     )
 }
 
-/// The foreign keys of such a query's rows.
+/// Parses the rows of a foreign key query.
 pub(crate) fn keys(rows: Vec<TextRow>) -> Vec<ForeignKey> {
     let mut found: Vec<ForeignKey> = Vec::new();
     for row in rows {
@@ -105,7 +105,7 @@ pub(crate) fn keys(rows: Vec<TextRow>) -> Vec<ForeignKey> {
     found
 }
 
-/// Where a new table goes that nothing is said of: beside the tables that its foreign keys lead to, or come from.
+/// Places a new table that has no explicit placement with its foreign key parents or children.
 pub(crate) fn beside(
     sharding: TableSharding,
     keys: &[ForeignKey],
@@ -125,17 +125,17 @@ pub(crate) fn beside(
     TableSharding::Single { shard: shard.into_iter().next().filter(|shard| Some(*shard) != home) }
 }
 
-/// Whether all of these hold where the rows are. `copy` stands for `table` in them.
+/// Checks that the shards can enforce these foreign keys, in which `copy` stands for `table`.
 ///
 /// # Errors
-/// The first that does not.
+/// A foreign key may reference rows on another shard.
 pub(crate) fn check(
     keys: &[ForeignKey],
     catalog: &Catalog,
     copy: &TableName,
     table: &TableName,
 ) -> Result<(), SqlError> {
-    // A name without a database is one of the table's own.
+    // An unqualified name refers to the table's own database.
     let find = |(database, name): &(String, String)| {
         let beside = *database == copy.database;
         let is_copy = beside && *name == copy.table;
@@ -143,24 +143,24 @@ pub(crate) fn check(
         catalog.table(if beside { &table.database } else { database }, name)
     };
     for key in keys {
-        // What is not there yet is looked at when it is made.
+        // A table that does not exist yet is checked when it is created.
         let (Some(child), Some(parent)) = (find(&key.child), find(&key.parent)) else { continue };
         if !leads_home(child, parent, &key.columns) {
             return Err(SqlError::not_supported(
                 format!(
-                    "the foreign key '{}' of '{}' leads to rows of '{}' on other shards, where no \
-                     server checks it",
+                    "foreign key '{}' of table '{}' may reference rows of '{}' on other shards, \
+                     so it cannot be enforced",
                     key.name, child.name, parent.name
                 ),
-                "COLOCATE the tables and put the shard key into the foreign key, make the parent \
-                 BROADCAST, or leave the foreign key out",
+                "COLOCATE the tables and include the shard key in the foreign key, make the \
+                 parent BROADCAST, or remove the foreign key",
             ));
         }
     }
     Ok(())
 }
 
-/// Whether a row's parent is on every shard where the row is.
+/// Whether every shard that stores a child row also stores its parent row.
 fn leads_home(child: &Table, parent: &Table, columns: &[(String, String)]) -> bool {
     match (&child.kind, &parent.kind) {
         (_, TableKind::Broadcast) => true,

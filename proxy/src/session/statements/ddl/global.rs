@@ -1,5 +1,5 @@
-//! Global indexes: a table of the cluster's own is made on every shard, and from then on what changes the indexed table's
-//! rows changes the index in the same transaction. Rows that were there before are brought while both are in use.
+//! DDL for global indexes. An internal index table is created on every shard; from then on, DML
+//! maintains it in the same transaction. Existing rows are backfilled online.
 
 use super::{
     change::{self, Wanted, object},
@@ -27,16 +27,16 @@ use shardline_model::{
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::time::Instant;
 
-/// Rows that are brought at once, and locked meanwhile.
+/// Rows per backfill chunk. They are locked while they are copied.
 const PAGE: usize = 500;
-/// Names of the tables that hold indexes begin so.
+/// Name prefix of global index tables.
 pub(crate) const PREFIX: &str = "_shardline_index_";
-/// A table that the catalog numbers later.
+/// Placeholder for a table id that the catalog assigns later.
 const UNKNOWN: TableId = TableId(0);
-/// The table that the same schema change makes.
+/// Placeholder for the id of the table that the same schema change creates.
 const LAST_MADE: TableId = TableId(0);
 
-/// The table that is to hold an index, and what the catalog becomes with it.
+/// The table that stores a global index, and the catalog changes that add it.
 struct IndexTable {
     name: TableName,
     sql: String,
@@ -45,7 +45,7 @@ struct IndexTable {
 }
 
 impl Session {
-    /// Finds out what an index of a table will be. The catalog is one to try it on.
+    /// Builds the index table for `index`, and applies its changes to the scratch catalog `trial`.
     async fn index_table(
         &mut self,
         trial: &mut Catalog,
@@ -56,7 +56,9 @@ impl Session {
         let mut names = names.filter(|name| trial.table(&table.database, name).is_none());
         let name = TableName {
             database: table.database.clone(),
-            table: names.next().ok_or_else(|| SqlError::internal("no name is free"))?,
+            table: names
+                .next()
+                .ok_or_else(|| SqlError::internal("no unused name for the global index table"))?,
         };
         let sql = create_sql(&name, table, &index)?;
         let shard = prepare::first_shard(trial)?;
@@ -66,9 +68,10 @@ impl Session {
         let invalid = |error: ChangeError| SqlError::invalid_sharding(error.to_string());
         trial.apply(&create).map_err(invalid)?;
         let made = trial.table(&name.database, &name.table).cloned();
-        let made = made.ok_or_else(|| SqlError::internal("the index has no table"))?;
+        let made = made.ok_or_else(|| SqlError::internal("the global index has no table"))?;
         let placement = made.group(trial).map(|group| group.placement.clone());
-        let placement = placement.ok_or_else(|| SqlError::internal("the index has no place"))?;
+        let placement =
+            placement.ok_or_else(|| SqlError::internal("the global index has no placement"))?;
         let add = Change::AddGlobalIndex {
             database: name.database.clone(),
             name: name.table.clone(),
@@ -80,7 +83,7 @@ impl Session {
         Ok(IndexTable { name, sql, create, add })
     }
 
-    /// Lets a new table have global indexes: the tables that hold them come first, and belong to it once it is there.
+    /// Adds global indexes to a new table. The index tables are created first, then attached.
     pub(super) async fn index_new_table(
         &mut self,
         wanted: &mut Wanted,
@@ -105,9 +108,8 @@ impl Session {
         Ok(())
     }
 
-    /// Makes an index over all shards of a table that is there: from now on its rows are in it, then those that were there
-    /// come. Each shard gets an index by which it finds the rows, unless it has it. Values that are there twice end it
-    /// where it is unique.
+    /// Adds a global index to an existing table: starts index maintenance, backfills, then adds a
+    /// matching local index on each shard if missing. A unique index fails on duplicates.
     pub(super) async fn add_global_index(
         &mut self,
         table: &TableName,
@@ -153,7 +155,7 @@ impl Session {
         }
     }
 
-    /// The index by which each shard finds its own rows.
+    /// Adds the local index with which each shard finds its own rows.
     async fn add_plain_index(
         &mut self,
         table: &TableName,
@@ -179,7 +181,8 @@ impl Session {
         let table = catalog.table(&name.database, &name.table).cloned();
         let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
         let shard = prepare::first_shard(catalog)?;
-        let copies = "what changes its rows is done on copies then, which have none";
+        let copies = "a global index makes DML run as staged writes on copies of the rows, where triggers \
+             do not fire";
         trigger::check_none(&self.exec.shared, shard, &[name], copies).await?;
         check_cascades(
             &table.name,
@@ -195,26 +198,26 @@ impl Session {
     }
 }
 
-/// What is said of a statement that names a table which holds an index.
+/// Builds the error for a statement that names a global index table.
 pub(super) fn is_one(name: &str, instead: &str) -> SqlError {
     SqlError::not_supported(format!("'{name}' is a global index"), instead)
 }
 
-/// Refuses foreign keys by which servers change rows: the index would not change with them.
+/// Rejects cascading foreign keys, which would change rows without maintaining the index.
 pub(super) fn check_cascades(table: &str, definition: &str) -> Result<(), SqlError> {
     match unique::cascades(definition) {
         false => Ok(()),
         true => Err(SqlError::not_supported(
             format!(
-                "a foreign key of '{table}' lets servers change its rows, and values that are unique over all \
-                 shards would not change with them"
+                "table '{table}' has a cascading foreign key, whose changes would bypass the \
+                 global index"
             ),
-            "leave CASCADE and SET NULL out, or put the shard key into the unique key",
+            "remove CASCADE and SET NULL, or include the shard key in the unique key",
         )),
     }
 }
 
-/// Drops one.
+/// Builds the schema change that drops a global index.
 pub(super) fn dropped(
     catalog: &Catalog,
     table: &TableName,
@@ -225,7 +228,7 @@ pub(super) fn dropped(
     let index = catalog.global_index(found, name).cloned();
     let own = index.as_ref().and_then(|index| catalog.table_by_id(index.table));
     let (Some(index), Some(own)) = (index, own) else {
-        return Err(SqlError::internal("the global index is gone"));
+        return Err(SqlError::internal("the global index no longer exists"));
     };
     let own_name = TableName { database: own.database.clone(), table: own.name.clone() };
     let sql = format!("DROP TABLE {}", full_name(&own_name));
@@ -240,7 +243,7 @@ pub(super) fn dropped(
     Ok(wanted)
 }
 
-/// The schema change that drops one which nobody fills.
+/// Builds the schema change that drops a global index whose backfill was abandoned.
 pub(crate) fn abandoned(
     catalog: &Catalog,
     index: &GlobalIndex,
@@ -257,10 +260,10 @@ fn described(table: &Table, key: &UniqueKey) -> Result<GlobalIndex, SqlError> {
     let Some(kept) = kept_columns(table) else {
         return refuse(
             format!(
-                "'{}' has no primary key, by which the rows of '{}' would be found over all shards",
+                "table '{}' has no primary key, which global index '{}' needs to identify rows",
                 table.name, key.name
             ),
-            "give the table a primary key",
+            "add a primary key to the table",
         );
     };
     let mut columns = Vec::new();
@@ -274,9 +277,11 @@ fn described(table: &Table, key: &UniqueKey) -> Result<GlobalIndex, SqlError> {
         if !table.column(name).is_some_and(can_be_indexed) {
             return refuse(
                 format!(
-                    "column '{name}' is not of a type whose values can be unique over all shards"
+                    "column '{name}' cannot be used in a global index: its type or collation is \
+                     not supported, or it is a generated column"
                 ),
-                "integers, decimals, text, binary text, dates and times can",
+                "use an integer, DECIMAL, CHAR, VARCHAR, BINARY, VARBINARY, date or time column \
+                 (not TIMESTAMP) with a collation that is valid for a shard key",
             );
         }
     }
@@ -329,14 +334,14 @@ fn create_change(own: &TableName, definition: Definition, index: &GlobalIndex) -
     Change::CreateTable { table, sharding }
 }
 
-/// Brings the rows that were there before an index, while statements on the table go on.
+/// Builds the online schema change that backfills an index with the existing rows.
 fn filled(catalog: &Catalog, name: &TableName, index: &str) -> Result<Wanted, SqlError> {
     let table = catalog.table(&name.database, &name.table);
     let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
     let index = catalog.global_index(table, index);
     let own = index.and_then(|index| catalog.table_by_id(index.table));
     let (Some(index), Some(own)) = (index, own) else {
-        return Err(SqlError::internal("the global index is gone"));
+        return Err(SqlError::internal("the global index no longer exists"));
     };
     let own_name = TableName { database: own.database.clone(), table: own.name.clone() };
     let nothing = format!("DO 0 /* rows of {} for its index {} */", name.table, index.name);
@@ -358,7 +363,9 @@ fn fill(
     name: &TableName,
 ) -> Result<SchemaFill, SqlError> {
     let types = own.key_types().map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-    let group = own.group(catalog).ok_or_else(|| SqlError::internal("the index has no place"))?;
+    let group = own
+        .group(catalog)
+        .ok_or_else(|| SqlError::internal("the global index has no placement"))?;
     let columns: Vec<String> = index.columns.iter().map(|name| quote_identifier(name)).collect();
     let owner = predicate::owner_sql(&group.placement, &types, &columns);
     let literal = |name: &String| table.column(name).map(literal_sql);
@@ -395,7 +402,7 @@ fn fill(
     })
 }
 
-/// What writes a value as SQL, in SQL.
+/// Returns an SQL expression that renders the column's value as an SQL literal.
 fn literal_sql(column: &Column) -> String {
     let name = quote_identifier(&column.name);
     let kind = column.column_type.split(|letter: char| !letter.is_ascii_alphanumeric()).next();

@@ -1,23 +1,23 @@
-//! What undoes an ALTER, from the definitions before and after it as SHOW CREATE TABLE writes them: one line for
-//! each column and key. Where rows have lost something nothing does. Pure.
+//! Derives the statement that reverts an ALTER from the SHOW CREATE TABLE output before and after
+//! it (one line per column and key). An ALTER that discards data has no inverse. No I/O.
 
 use std::fmt::Write as _;
 
-/// A definition's parts, as text.
+/// The parts of a table definition, as text.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Parts<'a> {
     /// A column's quoted name, and the rest of its line.
     columns: Vec<(&'a str, &'a str)>,
     /// Lines of keys and constraints.
     keys: Vec<&'a str>,
-    /// What follows the last parenthesis, up to partitions.
+    /// The table options: the text between the closing parenthesis and the partitioning.
     options: &'a str,
     /// PARTITION BY and what follows.
     partitions: &'a str,
 }
 
 impl<'a> Parts<'a> {
-    /// None for what is not understood.
+    /// Parses a table definition; `None` if its format is not recognized.
     fn of(text: &'a str) -> Option<Self> {
         let (_, body) = text.split_once("(\n")?;
         let (lines, rest) = body.split_once("\n)")?;
@@ -38,7 +38,7 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Where a quoted name ends that a text begins with.
+/// Returns the end offset of the quoted identifier that `text` starts with.
 fn name_end(text: &str) -> Option<usize> {
     let mut at = 1;
     loop {
@@ -50,16 +50,16 @@ fn name_end(text: &str) -> Option<usize> {
     }
 }
 
-/// What an ALTER does to a table.
+/// The effect of an ALTER on a table.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// The statement that undoes it; None where nothing does.
+    /// The statement that reverts the ALTER; `None` if it is irreversible.
     pub(super) back: Option<String>,
-    /// Whether no answer to any statement depends on it.
+    /// Whether only non-unique indexes changed, so that no query result is affected.
     pub(super) only_speed: bool,
 }
 
-/// How two definitions differ; the table has this name when it is to be undone.
+/// Compares two table definitions. `table` is the name to use in the reverting statement.
 pub(super) fn difference(table: &str, before: &str, after: &str) -> Difference {
     let (Some(before), Some(after)) = (Parts::of(before), Parts::of(after)) else {
         return Difference { back: None, only_speed: false };
@@ -98,7 +98,7 @@ fn back(table: &str, before: &Parts<'_>, after: &Parts<'_>) -> Option<String> {
     (!clauses.is_empty()).then(|| format!("ALTER TABLE {table} {}", clauses.join(", ")))
 }
 
-/// The clause that drops a key of this line.
+/// Returns the clause that drops the key defined by this line.
 fn dropped(key: &str) -> Option<String> {
     if key.starts_with("PRIMARY KEY") {
         return Some("DROP PRIMARY KEY".to_owned());
@@ -115,7 +115,7 @@ fn dropped(key: &str) -> Option<String> {
     Some(format!("DROP {word} {name}"))
 }
 
-/// The clauses that bring the columns back; None where a column's values are lost.
+/// Adds the clauses that restore the columns; `None` if a column's data is lost.
 fn columns_back(before: &Parts<'_>, after: &Parts<'_>, clauses: &mut Vec<String>) -> Option<()> {
     let in_after = |name: &str| after.columns.iter().find(|(other, _)| *other == name);
     let in_before = |name: &str| before.columns.iter().find(|(other, _)| *other == name);
@@ -127,7 +127,7 @@ fn columns_back(before: &Parts<'_>, after: &Parts<'_>, clauses: &mut Vec<String>
                 clauses.push(format!("DROP COLUMN {name}"));
             }
         }
-        // Another name and nothing else.
+        // A pure rename.
         ([(now, one)], [(was, other)])
             if one == other && before.columns.len() == after.columns.len() =>
         {

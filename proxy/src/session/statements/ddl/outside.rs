@@ -1,5 +1,5 @@
-//! Schema changes that operators ask for, without a client's session: a new database, and a table that is
-//! spread anew in the background. What is done is the same as for a statement.
+//! Schema changes that an operator requests outside a client session: creating a database, and
+//! resharding a table in the background. They work the same way as the SQL statements.
 
 use super::{
     change::Wanted,
@@ -30,9 +30,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long others may be in the way, and how long it may take.
+/// Timeout for the schema change, including waits for conflicting changes.
 const WAIT_MAX: Duration = Duration::from_secs(50);
-/// Between two looks at what is in the way.
+/// Polling interval while the change is blocked.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 /// Creates a database on all shards, and registers the tables that a shard has in it already.
@@ -47,12 +47,12 @@ pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<
     let state = SessionState::new(Names::utf8mb4(), None);
     make(shared, &state, wanted, |catalog| catalog.databases.contains_key(name)).await?;
     for problem in existing::register(shared, name).await {
-        tracing::warn!(database = name, problem, "a table is not registered");
+        tracing::warn!(database = name, problem, "cannot register an existing table");
     }
     Ok(())
 }
 
-/// Makes a schema change, unless `is_done` says that another one has had its effect.
+/// Applies a schema change, unless `is_done` finds that another one already had its effect.
 pub(super) async fn make(
     shared: &Arc<Shared>,
     state: &SessionState,
@@ -70,17 +70,22 @@ pub(super) async fn make(
         match begun {
             Ok(applied) => {
                 let id = applied.first_move;
-                let id =
-                    id.ok_or_else(|| SqlError::internal("a schema change without a number"))?;
+                let id = id.ok_or_else(|| {
+                    SqlError::internal("the schema change was not assigned an id")
+                })?;
                 let asked = schema_change::begin(shared, id, me, deadline);
                 drop(proposing);
                 let ended = asked.ended.await;
-                let gone = |_| SqlError::held_up("the end of this proxy; SHOW JOBS says more");
+                let gone = |_| {
+                    SqlError::held_up(
+                        "the shutdown of this proxy (check the progress with SHOW JOBS)",
+                    )
+                };
                 return ended.map_err(gone)?.map(|_| ());
             }
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
                 if Instant::now() >= deadline {
-                    return Err(SqlError::held_up("another schema change (SHOW JOBS)"));
+                    return Err(SqlError::held_up("another schema change (see SHOW JOBS)"));
                 }
                 tokio::time::sleep(LOOK_PAUSE).await;
             }
@@ -96,7 +101,7 @@ pub(super) async fn make(
     Ok(())
 }
 
-/// Begins the job that spreads a table anew, as `ALTER TABLE .. ASYNC` does.
+/// Starts the job that reshards a table, as `ALTER TABLE .. ASYNC` does.
 pub(crate) async fn spread_anew(
     shared: &Shared,
     table: &TableName,
@@ -115,7 +120,7 @@ pub(crate) async fn spread_anew(
             let attempt = || prepared(&catalog, table, &clause);
             let (create, declared) =
                 crate::cluster::collations::with_weights(shared, attempt).await?;
-            // Its job waits for everybody who holds an older catalog.
+            // The job waits until all older catalog snapshots are released.
             drop(catalog);
             if let TableSharding::Sharded { columns, .. } = &declared {
                 let shown = shared
@@ -139,16 +144,16 @@ pub(crate) async fn spread_anew(
         }
         drop((at_rest, catalog));
         if Instant::now() >= deadline {
-            return Err(SqlError::held_up("a commit barrier that does not end"));
+            return Err(SqlError::held_up("a commit barrier that was not lifted in time"));
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }
 }
 
-/// Whether a table could be spread anew so.
+/// Checks that the table can be resharded with this clause.
 ///
 /// # Errors
-/// Why it cannot.
+/// The reason why it cannot.
 pub(crate) fn check_spread(
     catalog: &Catalog,
     table: &TableName,

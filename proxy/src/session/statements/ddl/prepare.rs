@@ -1,5 +1,4 @@
-//! What each kind of schema change is: its statement, what undoes it, whom it concerns, and what the catalog
-//! becomes.
+//! Prepares each kind of schema change: its SQL, rollback SQL, objects and catalog changes.
 
 use super::{
     NewTable,
@@ -24,17 +23,17 @@ use shardline_model::{
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a statement comes to.
+/// The result of preparing a DDL statement.
 pub(super) enum Prepared {
-    /// A change that shards and the catalog make.
+    /// A change to apply on the shards and in the catalog.
     Change(Box<Wanted>),
-    /// Nothing is to be done, and the session has noted why.
+    /// Nothing to do; the session has added a note that says why.
     Answered,
-    /// Nothing but keys is added to a table that has to be unique over all shards.
+    /// The statement only adds unique keys that need global indexes.
     Unique(TableName, Vec<UniqueKey>),
 }
 
-/// A collation that stands for the one that the servers say when they have made the database.
+/// Placeholder for the collation that the servers report once they have created the database.
 const UNKNOWN_COLLATION: &str = "utf8mb4_general_ci";
 
 impl Session {
@@ -96,7 +95,9 @@ impl Session {
                 }
                 let id = known(catalog, table)?;
                 if catalog.is_global_index(id) {
-                    return Err(global::is_one(&table.table, "TRUNCATE its table").into());
+                    return Err(
+                        global::is_one(&table.table, "TRUNCATE the indexed table instead").into()
+                    );
                 }
                 let numbered = found.is_some_and(|found| found.auto_increment.is_some());
                 let mut wanted = Wanted {
@@ -131,7 +132,7 @@ impl Session {
             | DdlKind::DropViews { .. }
             | DdlKind::CreateGlobalIndex { .. }
             | DdlKind::Reshard { .. } => {
-                return Err(SqlError::internal("a schema change of another kind").into());
+                return Err(SqlError::internal("unexpected kind of schema change").into());
             }
         };
         Ok(Prepared::Change(Box::new(wanted)))
@@ -225,8 +226,8 @@ impl Session {
             }
             if unique::has_renamed(before, after, &key) {
                 return Err(SqlError::not_supported(
-                    format!("'{}' is an index over all shards, and keeps its name", key.name),
-                    "drop it, and add it by its new name",
+                    format!("global index '{}' cannot be renamed", key.name),
+                    "drop the index and add it again under the new name",
                 )
                 .into());
             }
@@ -248,7 +249,7 @@ impl Session {
             values::check_key_stays(old, &rehearsed.definition)?;
             values::check_new_columns(&mut self.exec, old, &rehearsed.definition).await?;
             if old.auto_increment.is_none() && rehearsed.definition.auto_increment.is_some() {
-                // Numbers go on behind those that rows have.
+                // AUTO_INCREMENT continues after the highest existing value.
                 restart.get_or_insert_with(|| restarted(now, 1));
             }
         }
@@ -260,26 +261,27 @@ impl Session {
         Ok(Prepared::Change(Box::new(wanted)))
     }
 
-    /// What the servers make of a new table: plain indexes in the place of keys that the cluster keeps unique.
+    /// Returns the shards' table definition, with plain indexes for the global unique keys.
     fn plain_definition(text: &str, keys: &[UniqueKey]) -> Result<String, SqlError> {
         unique::plain(text, keys).map_err(|name| {
             SqlError::not_supported(
                 format!(
-                    "the unique key '{name}' has neither the shard key nor whole columns alone"
+                    "unique key '{name}' does not include the shard key, so it must consist of \
+                     full columns only"
                 ),
-                "put the shard key into it, or name whole columns",
+                "add the shard key to it, or index full columns",
             )
         })
     }
 
-    /// The change that lets a table's numbers go on where the statement says it.
+    /// Returns the change that restarts the table's sequence at the statement's AUTO_INCREMENT.
     fn asked_number(&self, table: &TableName, column: Option<usize>, sql: &[u8]) -> Option<Change> {
         column?;
         rehearsal::asked_counter(sql, self.exec.mode).map(|next| restarted(table, next))
     }
 }
 
-/// Keys that have to be unique over all shards are added by a change of their own.
+/// Requires that an ALTER that adds global unique keys changes nothing else.
 fn added_alone(
     table: &TableName,
     keys: Vec<UniqueKey>,
@@ -291,13 +293,16 @@ fn added_alone(
     }
     let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
     Err(SqlError::not_supported(
-        format!("unique keys without the shard key ({}) beside other changes", names.join(", ")),
-        "add them in a statement of their own: ALTER TABLE .. ADD UNIQUE (columns), of whole columns",
+        format!(
+            "cannot add unique keys without the shard key ({}) together with other changes",
+            names.join(", ")
+        ),
+        "add them in a separate statement, on full columns: ALTER TABLE .. ADD UNIQUE (columns)",
     )
     .into())
 }
 
-/// A database that is to be made by this statement.
+/// Builds the schema change that creates a database with this statement.
 pub(super) fn new_database(name: &str, sql: &[u8]) -> Wanted {
     let collation = UNKNOWN_COLLATION.to_owned();
     Wanted {
@@ -338,7 +343,7 @@ fn renamed_tables(
     sql: &[u8],
 ) -> Result<Wanted, Failure> {
     let mut wanted = of_objects(BTreeSet::new(), sql);
-    // What has which name, as the pairs are made one after the other.
+    // Tracks which names exist as the renames are applied in order.
     let mut names: BTreeMap<&TableName, bool> = BTreeMap::new();
     let mut back = Vec::new();
     for (old, new) in pairs {

@@ -1,5 +1,6 @@
-//! A new table, and an ALTER, is tried in Shardline's own schema first, without rows: so it is known what the
-//! catalog becomes and what undoes it before any shard has made it, and what breaks a rule is refused.
+//! Dry runs of CREATE and ALTER on an empty table in Shardline's internal schema. They yield the
+//! new catalog entry and the rollback SQL, and catch invalid changes, before any real table
+//! changes.
 
 use super::{
     foreign::{self, ForeignKey},
@@ -24,20 +25,20 @@ use shardline_router::{
     reserved::OWN_SCHEMA,
 };
 
-/// What a table was made of.
+/// The result of an ALTER TABLE dry run.
 pub(super) struct Rehearsed {
-    /// What it is.
+    /// The resulting table definition.
     pub(super) definition: Definition,
-    /// How it differs from what it was before.
+    /// The difference from the previous definition.
     pub(super) difference: Difference,
-    /// It before and afterwards, as SHOW CREATE TABLE writes it.
+    /// The SHOW CREATE TABLE output before and after.
     pub(super) texts: (String, String),
 }
 
-/// Makes a new table without rows.
+/// Dry-runs a CREATE TABLE.
 ///
 /// # Errors
-/// What the server says of the statement.
+/// The server rejects the statement.
 pub(super) async fn rehearse_create(
     exec: &mut Executor,
     shard: ShardId,
@@ -52,11 +53,11 @@ pub(super) async fn rehearse_create(
     };
     let made = in_own_schema(exec, "TABLE", shard, &[&copy], made).await;
     let (definition, mut keys, text) = made.map_err(|failure| renamed(failure, &copy, table))?;
-    // Those that lead to it may be older than it is.
+    // Foreign keys that reference the table may predate it.
     let connection = exec.connection(shard).await?;
     let mariadb = connection.server_version().contains("MariaDB");
     exec.hold_or_release(connection);
-    // This needs PROCESS, which the account for clients' statements lacks.
+    // This needs PROCESS, which the backend account for client statements lacks.
     let leading = foreign::leading_sql(table, mariadb);
     let leading = exec.shared.distributed.control.query(shard, &leading).await;
     let leading = leading.map_err(|error| {
@@ -67,10 +68,10 @@ pub(super) async fn rehearse_create(
     Ok((definition, keys, text))
 }
 
-/// Rehearses an ALTER of a table that is there.
+/// Dry-runs an ALTER of an existing table.
 ///
 /// # Errors
-/// What the server says of the statement, or a foreign key leads where no server checks it.
+/// The server rejects the statement, or a foreign key cannot be enforced.
 pub(super) async fn rehearse_alter(
     exec: &mut Executor,
     catalog: &Catalog,
@@ -107,10 +108,10 @@ pub(super) async fn rehearse_alter(
     Ok(Rehearsed { definition, difference, texts: (before, after) })
 }
 
-/// Makes a table without rows as a query defines it; the statement that makes it without the query.
+/// Dry-runs a CREATE TABLE .. SELECT. Returns the equivalent CREATE TABLE without the query.
 ///
 /// # Errors
-/// What the server says of the statement.
+/// The server rejects the statement.
 pub(super) async fn rehearse_query(
     exec: &mut Executor,
     shard: ShardId,
@@ -130,10 +131,10 @@ pub(super) async fn rehearse_query(
     Ok(format!("CREATE TABLE {} {text}", crate::cluster::schema::full_name(table)))
 }
 
-/// Makes a new view of this body in Shardline's own schema; its columns, and what SHOW CREATE VIEW says of it.
+/// Dry-runs a CREATE VIEW. Returns the view's columns and its SHOW CREATE VIEW output.
 ///
 /// # Errors
-/// What the server says of the statement.
+/// The server rejects the statement.
 pub(super) async fn rehearse_view(
     exec: &mut Executor,
     shard: ShardId,
@@ -145,13 +146,13 @@ pub(super) async fn rehearse_view(
     let made = async |exec: &mut Executor| {
         exec.on_shard(shard, create.as_bytes()).await?;
         let definition = super::read_definition(exec, shard, &copy).await?;
-        // Names are quoted and texts are escaped as the reader expects it.
+        // An empty sql_mode gives the quoting and escaping that the parser expects.
         let no_mode = SqlLiteral::text(b"", None);
         let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
         let unmoded = exec.state.set_variable("sql_mode", no_mode);
         unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
         exec.state.set_names(shardline_backend::state::Names::utf8mb4());
-        // MySQL leaves the database out that the session is in.
+        // MySQL omits the default database from qualified names.
         exec.state.set_database(Some(OWN_SCHEMA));
         let sql = format!("SHOW CREATE VIEW {}", crate::cluster::schema::full_name(&copy));
         let rows = crate::cluster::schema::texts(exec.ask_shard(shard, &sql).await?);
@@ -183,7 +184,7 @@ fn copy(exec: &Executor, kind: &str) -> TableName {
     TableName { database: OWN_SCHEMA.to_owned(), table }
 }
 
-/// Does something with tables or views in Shardline's own schema, which are dropped before and afterwards.
+/// Runs `made`, dropping the scratch tables or views in `copies` before and after it.
 async fn in_own_schema<T>(
     exec: &mut Executor,
     kind: &str,
@@ -191,7 +192,7 @@ async fn in_own_schema<T>(
     copies: &[&TableName],
     made: impl AsyncFnOnce(&mut Executor) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    // The tables that its foreign keys name are not there.
+    // The tables that the foreign keys reference do not exist in this schema.
     let own = exec.state.clone();
     let unchecked = exec.state.set_variable("foreign_key_checks", SqlLiteral::integer(0));
     unchecked.map_err(|error| SqlError::internal(error.to_string()))?;
@@ -212,7 +213,7 @@ async fn in_own_schema<T>(
     done
 }
 
-/// A copy without rows; its definition as text.
+/// Creates an empty copy of the table and returns its definition text.
 async fn make_copy(
     exec: &mut Executor,
     shard: ShardId,
@@ -229,7 +230,7 @@ async fn make_copy(
         exec.on_shard(shard, like.as_bytes()).await?;
         return definition_text(exec, shard, copy).await;
     }
-    // LIKE leaves foreign keys out.
+    // CREATE TABLE .. LIKE omits foreign keys.
     let body = text.split_once("(\n").map(|(_, body)| body).unwrap_or_default();
     let create = format!("CREATE TABLE {} (\n{body}", crate::cluster::schema::full_name(copy));
     let own = exec.state.clone();
@@ -254,10 +255,10 @@ async fn read_copy(
     if let Some(column) = definition.columns.iter().find(of_two_digits) {
         return Err(SqlError::not_supported(
             format!(
-                "'{}' is a YEAR(2), by which rows of several shards cannot be ordered",
+                "column '{}' has type YEAR(2), which cannot be sorted across shards",
                 column.name
             ),
-            "make it a YEAR",
+            "use YEAR instead",
         )
         .into());
     }
@@ -266,14 +267,14 @@ async fn read_copy(
     Ok((definition, foreign::keys(crate::cluster::schema::texts(keys)), text))
 }
 
-/// What SHOW CREATE TABLE says, without the name and the next number.
+/// Returns the SHOW CREATE TABLE output without the table name and the AUTO_INCREMENT counter.
 pub(super) async fn definition_text(
     exec: &mut Executor,
     shard: ShardId,
     table: &TableName,
 ) -> Result<String, Failure> {
     let sql = format!("SHOW CREATE TABLE {}", crate::cluster::schema::full_name(table));
-    // Names are quoted as the readers expect it.
+    // Use an sql_mode that gives the quoting that the parsers expect.
     let own = exec.state.clone();
     let mode = if exec.mode.no_backslash_escapes { "NO_BACKSLASH_ESCAPES" } else { "" };
     let mode = SqlLiteral::text(mode.as_bytes(), None);
@@ -289,8 +290,8 @@ pub(super) async fn definition_text(
     Ok(crate::cluster::schema_change::without_counter(&format!("(\n{body}")))
 }
 
-/// The number that `AUTO_INCREMENT [=] number` among the options of a table asks for. Behind a column's definition the word
-/// stands without one.
+/// Returns the value of the table option `AUTO_INCREMENT [=] number`. The column attribute of the
+/// same name has no number.
 pub(super) fn asked_counter(sql: &[u8], mode: SqlMode) -> Option<u64> {
     let tokens = Lexer::tokenize(sql, mode).ok()?;
     let number = |at: usize| {
@@ -304,12 +305,12 @@ pub(super) fn asked_counter(sql: &[u8], mode: SqlMode) -> Option<u64> {
 
 fn not_found(what: &str) -> SqlError {
     SqlError::not_supported(
-        format!("the table's name is not found in this {what}"),
-        "write the name behind the word TABLE, or behind ON",
+        format!("cannot find the table name in this {what} statement"),
+        "put the name directly after TABLE or ON",
     )
 }
 
-/// A server's error with the name that the client knows.
+/// Replaces the copy's name with the real table's name in a server error.
 fn renamed(failure: Failure, copy: &TableName, table: &TableName) -> Failure {
     match failure {
         Failure::Sql(mut error) if error.is_from_server() => {
@@ -322,8 +323,8 @@ fn renamed(failure: Failure, copy: &TableName, table: &TableName) -> Failure {
     }
 }
 
-/// The statement with another table in the place of its own: the name after `.. TABLE`, or after the ON of an index
-/// statement; and with another new name, if it has one.
+/// Rewrites the statement to target `copy`, replacing the name after TABLE (after ON in an index
+/// statement). `renamed` replaces the new name of a RENAME clause.
 fn retarget(
     sql: &[u8],
     mode: SqlMode,
@@ -360,7 +361,7 @@ fn retarget(
     Some(text)
 }
 
-/// Where the new name of `RENAME [TO | AS | =] name` begins.
+/// Returns the token index of the new name in `RENAME [TO | AS | =] name`.
 fn new_name(tokens: &Tokens<'_>, from: usize) -> Option<usize> {
     let mut depth = 0_usize;
     for at in from..tokens.tokens.len() {

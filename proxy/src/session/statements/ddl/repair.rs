@@ -1,5 +1,5 @@
-//! REPAIR TABLE for a table whose collations the catalog has recorded wrongly, as Shardline 0.2 and
-//! earlier did for inherited ones. `crate::schema_change::relocate` moves the rows.
+//! REPAIR TABLE for a table whose collations the catalog recorded wrongly, as Shardline 0.2 and
+//! earlier did for inherited ones. The schema change driver relocates the affected rows.
 
 use super::{
     change::{self, Wanted, object},
@@ -102,7 +102,7 @@ async fn real_tables(
     Ok(real)
 }
 
-/// Rows that move are matched by their primary key, and must fire no trigger.
+/// Checks that the tables whose rows move have a primary key to match them by, and no trigger.
 async fn check_movable(
     exec: &Executor,
     catalog: &Catalog,
@@ -120,7 +120,7 @@ async fn check_movable(
                 "create a new table, and copy the rows with INSERT .. SELECT",
             ));
         }
-        let why = "it would fire for the rows that move";
+        let why = "it would fire for the relocated rows";
         trigger::check_none(&exec.shared, prepare::first_shard(catalog)?, &[&name], why).await?;
     }
     Ok(())
@@ -178,6 +178,8 @@ fn converted(part: &KeyPart, key_type: &KeyType) -> Result<KeyPart, SqlError> {
     let KeyPart::Text(bytes) = part else { return Ok(part.clone()) };
     let bound = key_type.canonical(&Literal::Text(String::from_utf8_lossy(bytes)), KeyUse::Store);
     bound.map_err(|error| {
-        SqlError::invalid_sharding(format!("a bound of the placement cannot be converted: {error}"))
+        SqlError::invalid_sharding(format!(
+            "cannot convert a range bound or list value to the corrected collation: {error}"
+        ))
     })
 }

@@ -1,6 +1,6 @@
-//! `ALTER TABLE t SHARD BY .. | BROADCAST | SINGLE`: makes the job that spreads a table anew. Who drives it
-//! is elsewhere. A small table's job is waited for and finished; one of a larger table is asked for with
-//! ASYNC, and stays so that it can go back until somebody finishes it.
+//! `ALTER TABLE t SHARD BY .. | BROADCAST | SINGLE`: creates the reshard job, but does not drive
+//! it. For a small table the statement waits until the job finishes. A larger table needs ASYNC,
+//! and its job can be rolled back until an operator finishes it.
 
 use super::{check_database, rehearsal, sharding};
 use crate::{
@@ -27,20 +27,20 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// A table with more rows than this, by the servers' guess, is not waited for.
+/// Tables with more estimated rows than this require ASYNC.
 const INLINE_ROWS_MAX: u64 = 200_000;
-/// Nor one of more bytes.
+/// Tables with more bytes than this require ASYNC.
 const INLINE_BYTES_MAX: u64 = 64 << 20;
 /// How long a statement waits for its job.
 const INLINE_MAX: Duration = Duration::from_secs(120);
-/// How often it looks when no epoch comes.
+/// Polling interval for the job's state while no new epoch arrives.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// How often a change is tried that others are faster with.
+/// Maximum attempts of a job update that loses a race.
 const ATTEMPTS: u32 = 20;
-/// The number of the note that names the job.
+/// Error number of the note that reports the job id.
 const NOTE: u16 = 9103;
 
-/// What was asked for.
+/// A request to reshard a table.
 #[derive(Clone, Copy)]
 pub(super) struct Wanted<'a> {
     pub(super) table: &'a TableName,
@@ -48,7 +48,7 @@ pub(super) struct Wanted<'a> {
     pub(super) background: bool,
 }
 
-/// Makes the job; it has not begun to move anything.
+/// Creates the reshard job. No rows have moved when this returns.
 pub(super) async fn begin_reshard(
     exec: &mut Executor,
     catalog: &Catalog,
@@ -77,7 +77,7 @@ pub(super) async fn begin_reshard(
     Ok(begun(&exec.shared.meta, create, declared).await?)
 }
 
-/// Refuses to wait for what takes long.
+/// Rejects a synchronous reshard of a large table.
 async fn check_small(
     exec: &mut Executor,
     wanted: Wanted<'_>,
@@ -105,59 +105,60 @@ async fn check_small(
     }
     Err(SqlError::not_supported(
         format!(
-            "{} has about {rows} rows in {} MB, which is too much to wait for",
+            "{} is too large to reshard synchronously: about {rows} rows, {} MB",
             full_name(wanted.table),
             bytes >> 20
         ),
-        "add ASYNC to the end of the statement: it makes a job and returns at once",
+        "append ASYNC to the statement to run it as a background job",
     )
     .into())
 }
 
-/// Waits until the job is over. The caller holds no catalog.
+/// Waits until the job ends. The caller must hold no catalog snapshot.
 pub(super) async fn wait_for_reshard(exec: &mut Executor, job: JobId) -> Result<(), Failure> {
     let meta = exec.shared.meta.clone();
     let ended = exec.watched(ended(&meta, job)).await?;
     match ended {
-            Some((JobPhase::Finished, _)) => Ok(()),
-            Some((JobPhase::Failed, reason)) => {
-                // It goes back to where it was.
-                let _ = set(&meta, job, |state| {
-                    state.phase = JobPhase::Preparing;
-                    state.wish = Wish::Cancel;
-                })
-                .await;
-                let reason = reason.unwrap_or_else(|| "its job failed".to_owned());
-                Err(SqlError::invalid_sharding(format!("{reason} (job {job} is being cancelled)"))
-                    .into())
-            }
-            Some((phase, _)) => {
-                Err(SqlError::invalid_sharding(format!("job {job} of it is {phase}")).into())
-            }
-            None => Err(SqlError::held_up(&format!(
-                "job {job} was not seen to end within {} s; SHOW JOBS and SHOW CREATE TABLE say how far it is",
-                INLINE_MAX.as_secs()
-            ))
-            .into()),
+        Some((JobPhase::Finished, _)) => Ok(()),
+        Some((JobPhase::Failed, reason)) => {
+            // Roll the job back.
+            let _ = set(&meta, job, |state| {
+                state.phase = JobPhase::Preparing;
+                state.wish = Wish::Cancel;
+            })
+            .await;
+            let reason = reason.unwrap_or_else(|| "the reshard job failed".to_owned());
+            Err(SqlError::invalid_sharding(format!("{reason} (job {job} is being cancelled)"))
+                .into())
         }
+        Some((phase, _)) => {
+            Err(SqlError::invalid_sharding(format!("reshard job {job} is {phase}")).into())
+        }
+        None => Err(SqlError::held_up(&format!(
+            "job {job}, which was not reported as ended within {} s (check the progress with \
+                 SHOW JOBS and SHOW CREATE TABLE)",
+            INLINE_MAX.as_secs()
+        ))
+        .into()),
+    }
 }
 
-/// Says which job was made.
+/// Adds a note with the id of the new job.
 pub(super) fn note_job(exec: &mut Executor, job: JobId) {
-    exec.diagnostics.push(Level::Note, NOTE, format!("job {job} spreads the table anew"));
+    exec.diagnostics.push(Level::Note, NOTE, format!("job {job} is resharding the table"));
 }
 
-/// Makes a job and says what it is to do.
+/// Creates a job and starts the reshard in it.
 pub(super) async fn begun(
     meta: &MetaClient,
     create: Change,
     declared: TableSharding,
 ) -> Result<JobId, SqlError> {
     let created = meta.propose(create).await.map_err(refused)?;
-    let job = created.job.ok_or_else(|| SqlError::internal("a job without a number"))?;
+    let job = created.job.ok_or_else(|| SqlError::internal("the job was not assigned an id"))?;
     let begin = Change::BeginReshard { job, sharding: declared };
     if let Err(error) = meta.propose(begin).await {
-        // It never has anything to do.
+        // The job will never have any work, so cancel it.
         let _ = set(meta, job, |state| {
             state.phase = JobPhase::Cancelled;
             state.wish = Wish::Cancel;
@@ -193,10 +194,10 @@ pub(super) fn create_job(table: &Table, wanted: Wanted<'_>) -> Change {
     }
 }
 
-/// A clause may list thousands of values.
+/// Maximum length of the job summary; a clause may list thousands of values.
 const SUMMARY_BYTES_MAX: usize = 400;
 
-/// Whether the catalog would take it; the shards that have rows now.
+/// Validates the reshard on a copy of the catalog. Returns the shards that hold the table's rows.
 pub(super) fn check(
     catalog: &Catalog,
     create: &Change,
@@ -223,14 +224,14 @@ fn refused(error: ProposeError) -> SqlError {
     }
 }
 
-/// How a job has ended, and why; None when the time is over, or when that cannot be told any more.
+/// Waits for the job's final phase and last error; `None` on timeout or if the job was evicted.
 async fn ended(meta: &MetaClient, job: JobId) -> Option<(JobPhase, Option<String>)> {
     let deadline = Instant::now() + INLINE_MAX;
     let mut epochs = meta.subscribe();
     while Instant::now() < deadline {
         epochs.borrow_and_update();
         let found: Option<Arc<Job>> = meta.catalog().jobs.get(&job).cloned();
-        // It was over and made room for newer ones: how it ended is not known any more.
+        // The job ended and was evicted for newer ones, so its outcome is unknown.
         let found = found?;
         if found.state.phase.is_over() || found.state.phase == JobPhase::Failed {
             return Some((found.state.phase, found.state.last_error.clone()));
@@ -240,7 +241,7 @@ async fn ended(meta: &MetaClient, job: JobId) -> Option<(JobPhase, Option<String
     None
 }
 
-/// Changes a job, which its driver changes too.
+/// Updates a job's state, retrying if its driver updates it concurrently.
 async fn set(
     meta: &MetaClient,
     id: JobId,

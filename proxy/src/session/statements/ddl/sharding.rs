@@ -1,4 +1,4 @@
-//! Sharding clauses to what the catalog keeps, and back. Pure.
+//! Converts between sharding clauses and their catalog representation. No I/O.
 
 use crate::{cluster::schema::Definition, error::SqlError};
 use shardline_model::{
@@ -13,10 +13,10 @@ use shardline_router::{
     plan::{ListClauseUnit, RangeClauseUnit, ShardingClause},
 };
 
-/// The declaration of a new table from its clause.
+/// Converts a clause to a table's sharding declaration.
 ///
 /// # Errors
-/// A shard or a column does not exist, or a bound is no value of the key.
+/// A shard or column does not exist, or a bound is not a valid key value.
 pub(crate) fn declared(
     clause: &ShardingClause,
     definition: &Definition,
@@ -51,7 +51,7 @@ pub(crate) fn declared(
     Ok(TableSharding::Sharded { columns: columns.clone(), function, colocate })
 }
 
-/// The clause of a rule for a table of a database: a table that is colocated with and has no database is there too.
+/// Qualifies the COLOCATE table of a rule's clause with `database`, if it names none.
 pub(crate) fn in_database(mut clause: ShardingClause, database: &str) -> ShardingClause {
     let colocate = match &mut clause {
         ShardingClause::Hash { colocate, .. }
@@ -65,7 +65,7 @@ pub(crate) fn in_database(mut clause: ShardingClause, database: &str) -> Shardin
     clause
 }
 
-/// The declaration of a table made LIKE another: it shares the other's placement.
+/// Returns the sharding for CREATE TABLE .. LIKE: the new table shares the other's placement.
 pub(crate) fn declared_like(other: &Table, catalog: &Catalog) -> TableSharding {
     match &other.kind {
         TableKind::Broadcast => TableSharding::Broadcast,
@@ -90,7 +90,7 @@ fn shard_id(name: &str, catalog: &Catalog) -> Result<ShardId, SqlError> {
     catalog.shard_named(name).map(|shard| shard.id).ok_or_else(|| {
         let names: Vec<_> = catalog.shards.values().map(|shard| shard.name.as_str()).collect();
         SqlError::invalid_sharding(format!(
-            "the sharding clause names shard '{name}', which does not exist. Hint: the shards are {}",
+            "unknown shard '{name}' in the sharding clause. Hint: the shards are {}",
             names.join(", ")
         ))
     })
@@ -119,7 +119,7 @@ fn list_unit(
 fn key(literals: &[String], columns: &[String], definition: &Definition) -> Result<Key, SqlError> {
     if literals.len() != columns.len() {
         return Err(SqlError::invalid_sharding(format!(
-            "the sharding clause has {} values where the shard key has {} columns",
+            "the sharding clause has {} values, but the shard key has {} columns",
             literals.len(),
             columns.len()
         )));
@@ -130,18 +130,16 @@ fn key(literals: &[String], columns: &[String], definition: &Definition) -> Resu
 fn key_part(text: &str, name: &str, definition: &Definition) -> Result<KeyPart, SqlError> {
     let found = definition.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
     let column = found.ok_or_else(|| {
-        SqlError::invalid_sharding(format!(
-            "the sharding clause names column '{name}', which the table does not have"
-        ))
+        SqlError::invalid_sharding(format!("unknown column '{name}' in the sharding clause"))
     })?;
     let key_type = KeyType::of_column(column)
         .map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     let literal = literal_value(text).ok_or_else(|| {
-        SqlError::invalid_sharding(format!("{text} in the sharding clause is not a value"))
+        SqlError::invalid_sharding(format!("{text} in the sharding clause is not a literal value"))
     })?;
     key_type.canonical(&literal, KeyUse::Store).map_err(|error| {
         SqlError::invalid_sharding(format!(
-            "{text} in the sharding clause is no value of column '{name}': {error}"
+            "{text} in the sharding clause is not a valid value for column '{name}': {error}"
         ))
     })
 }

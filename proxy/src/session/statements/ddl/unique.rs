@@ -1,10 +1,10 @@
-//! Unique keys of sharded tables that do not hold the shard key. The servers have each as a plain index, by which rows
-//! are found; a global index keeps the values apart. Pure: definitions as SHOW CREATE TABLE writes them.
+//! Unique keys that do not include the shard key. Each shard has them as plain indexes for lookups,
+//! and a global index enforces uniqueness. Works on SHOW CREATE TABLE output; no I/O.
 
 use crate::cluster::schema::Definition;
 use shardline_model::{catalog::UniqueKey, sql::quote_identifier};
 
-/// What lets a server change rows that no statement names.
+/// Referential actions with which a server changes rows implicitly.
 const CASCADES: [&str; 6] = [
     " ON DELETE CASCADE",
     " ON DELETE SET NULL",
@@ -14,7 +14,8 @@ const CASCADES: [&str; 6] = [
     " ON UPDATE SET DEFAULT",
 ];
 
-/// Takes them out of a definition. The primary key stays, and so does what the cluster's sequence keeps unique.
+/// Removes and returns the unique keys that need a global index. The primary key, keys that include
+/// the shard key, and a key on just the AUTO_INCREMENT column stay.
 pub(super) fn taken_out(definition: &mut Definition, shard_key: &[&str]) -> Vec<UniqueKey> {
     let same = |one: &str, other: &str| one.eq_ignore_ascii_case(other);
     let numbered = definition.auto_increment.map(|at| definition.columns[at].name.clone());
@@ -29,13 +30,13 @@ pub(super) fn taken_out(definition: &mut Definition, shard_key: &[&str]) -> Vec<
     others
 }
 
-/// How a definition writes the index of a key.
+/// Renders the key's plain index as SHOW CREATE TABLE prints it.
 pub(super) fn line(key: &UniqueKey) -> String {
     let columns: Vec<String> = key.columns.iter().map(|name| quote_identifier(name)).collect();
     format!("KEY {} ({})", quote_identifier(&key.name), columns.join(","))
 }
 
-/// Where a line of a definition begins with this text and says nothing else of the key's columns.
+/// Returns the offset of the definition line that starts with `line` and lists no further columns.
 fn place(definition: &str, line: &str) -> Option<usize> {
     let line = format!("\n  {line}");
     let at = definition.find(&line)?;
@@ -43,12 +44,12 @@ fn place(definition: &str, line: &str) -> Option<usize> {
     rest.starts_with([',', '\n', ' ']).then_some(at + 3)
 }
 
-/// Whether the servers have the plain index.
+/// Whether the definition has the key's plain index.
 pub(super) fn has_plain(definition: &str, key: &UniqueKey) -> bool {
     place(definition, &line(key)).is_some()
 }
 
-/// A definition with plain indexes in the place of these keys; the key that is no list of whole columns instead.
+/// Turns these unique keys into plain indexes. `Err` names a key that is not on full columns.
 pub(super) fn plain(definition: &str, keys: &[UniqueKey]) -> Result<String, String> {
     let mut text = definition.to_owned();
     for key in keys {
@@ -65,7 +66,7 @@ pub(super) fn adds_alone(before: &str, after: &str, keys: &[UniqueKey]) -> bool 
     for key in keys {
         let line = format!("UNIQUE {}", line(key));
         let Some(at) = place(&text, &line) else { return false };
-        // From the end of the line before, with its comma.
+        // Remove from the end of the previous line, including the comma.
         let end = at + text[at..].find('\n').unwrap_or_default();
         let is_last = !text[..end].ends_with(',');
         let start = at - "\n  ".len();
@@ -74,7 +75,7 @@ pub(super) fn adds_alone(before: &str, after: &str, keys: &[UniqueKey]) -> bool 
     text == before
 }
 
-/// Whether an index has only got another name.
+/// Whether the key's index was only renamed.
 pub(super) fn has_renamed(before: &str, after: &str, key: &UniqueKey) -> bool {
     let columns = line(key).split_once(" (").map(|(_, columns)| format!("` ({columns}"));
     let Some(columns) = columns else { return false };
@@ -82,7 +83,7 @@ pub(super) fn has_renamed(before: &str, after: &str, key: &UniqueKey) -> bool {
     new.filter(|line| line.trim_start().starts_with("KEY ")).any(|line| line.contains(&columns))
 }
 
-/// A definition as clients know it: with the keys that are unique over all shards.
+/// Returns the definition as clients see it, with the global unique keys marked UNIQUE.
 pub(crate) fn shown(definition: &str, keys: &[UniqueKey]) -> String {
     let mut text = definition.to_owned();
     // ANSI_QUOTES
@@ -98,7 +99,7 @@ pub(crate) fn shown(definition: &str, keys: &[UniqueKey]) -> String {
     text
 }
 
-/// Whether foreign keys of a table let servers change its rows.
+/// Whether the table has a foreign key with a CASCADE, SET NULL or SET DEFAULT action.
 pub(super) fn cascades(definition: &str) -> bool {
     let mut lines = definition.lines().filter(|line| line.contains(" FOREIGN KEY ("));
     lines.any(|line| CASCADES.iter().any(|rule| line.contains(rule)))

@@ -1,4 +1,4 @@
-//! Values that servers give columns by themselves, where each shard would give others or a row would change its place.
+//! Rejects server-generated column values that would differ between shards or change a shard key.
 
 use crate::{
     cluster::schema::{Definition, full_name},
@@ -13,7 +13,7 @@ use shardline_model::{
 };
 use shardline_router::plan::TableName;
 
-/// What says something else on each server, as they write it in defaults.
+/// Expressions whose value differs between servers, as servers print them in column defaults.
 const UNSTEADY: &[&str] =
     &["uuid(", "uuid_short(", "uuid_v", "sys_guid(", "rand(", "random_bytes(", "sysdate(", "@@"];
 
@@ -25,35 +25,36 @@ pub(super) fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlEr
         lines.any(|line| line.to_lowercase().contains(" on update current_timestamp"))
     };
     key.iter().map(AsRef::as_ref).find(changes).map_or(Ok(()), |name| Err(SqlError::not_supported(
-  format!("the shard key column '{name}' has ON UPDATE: a row would stay where its old value belongs"),
-  "leave ON UPDATE out",
+  format!("shard key column '{name}' has ON UPDATE, which would leave updated rows on the wrong shard"),
+  "remove ON UPDATE",
  )))
 }
 
-/// Refuses a definition under which a row's shard key would be another one than it was.
+/// Rejects a new definition that could change the shard key values of existing rows.
 pub(super) fn check_key_stays(table: &Table, after: &Definition) -> Result<(), SqlError> {
     for &place in table.sharding().iter().flat_map(|sharding| &sharding.key_columns) {
         let old = &table.columns[place];
         let new = after.columns.iter().position(|new| new.name.eq_ignore_ascii_case(&old.name));
         let Some(new) = new else { continue };
-        // What is no shard key at all is refused by the catalog.
+        // The catalog rejects types that are not valid for a shard key.
         let types = KeyType::of_column(old).ok().zip(KeyType::of_column(&after.columns[new]).ok());
-        // A 0 would get a number.
+        // Adding AUTO_INCREMENT would replace a 0 with a generated value.
         let is_numbered = after.auto_increment == Some(new) && table.auto_increment != Some(place);
         if is_numbered || types.is_some_and(|(old, new)| !old.fits_into(&new)) {
             return Err(SqlError::not_supported(
                 format!(
-                    "values of the shard key column '{}' may change, and their rows would stay where they are",
+                    "this change may alter the values of shard key column '{}' and leave rows on \
+                     the wrong shard",
                     old.name
                 ),
-                "give it a wider type of its kind, or create a new table and copy the rows",
+                "only widen the column's type, or create a new table and copy the rows",
             ));
         }
     }
     Ok(())
 }
 
-/// Refuses a new column that each shard would fill in its own way for the rows that are there.
+/// Rejects a new column that each shard would fill independently for the existing rows.
 pub(super) async fn check_new_columns(
     exec: &mut Executor,
     table: &Table,
@@ -66,7 +67,7 @@ pub(super) async fn check_new_columns(
     };
     let mut new =
         after.columns.iter().enumerate().filter(|(_, column)| table.column(&column.name).is_none());
-    // It may be an old one by another name.
+    // It may be an existing column that was renamed.
     let is_renamed = |place: usize| {
         after.columns.len() == table.columns.len()
             && (table.auto_increment == Some(place) || is_unsteady(&table.columns[place].default))
@@ -84,11 +85,13 @@ pub(super) async fn check_new_columns(
         full_name(&TableName { database: table.database.clone(), table: table.name.clone() });
     for (shard, _) in maintain::asked_shards(exec) {
         if !exec.ask_shard(shard, &format!("SELECT 1 FROM {name} LIMIT 1")).await?.rows.is_empty() {
-            let why =
-                format!("each shard would give its rows values of '{}' by itself", column.name);
+            let why = format!(
+                "each shard would generate its own values of '{}' for existing rows",
+                column.name
+            );
             return Err(SqlError::not_supported(
                 why,
-                "add a plain column, fill it by UPDATE, then MODIFY it",
+                "add a plain column, fill it with UPDATE, then MODIFY it",
             )
             .into());
         }

@@ -1,5 +1,5 @@
-//! Views. Every shard has the same one, for what is asked of a single shard; statements over several shards are
-//! planned with the SELECT that the catalog keeps (`shardline_router::expand`).
+//! View DDL. Every shard has the view, for single-shard statements. Cross-shard statements are
+//! planned by inlining the SELECT that the catalog stores.
 
 use super::{
     change::{self, Wanted, object},
@@ -61,15 +61,16 @@ impl Session {
             rehearsal::rehearse_view(&mut self.exec, shard, view, body).await?;
         let select = expand::of_create(&shown).ok_or_else(|| {
             SqlError::not_supported(
-                "the view holds text in a character set that other sessions do not read alike",
-                "write such text in utf8mb4",
+                "the view contains text in a character set that other sessions would read \
+                 differently",
+                "write the text in utf8mb4",
             )
         })?;
         let mut clauses = Clauses::of(sql, self.exec.mode);
         if let (WhereThere::Needed, Some(old)) =
             (there, before.as_ref().and_then(|old| old.definer.clone()))
         {
-            // ALTER VIEW keeps what it does not name.
+            // ALTER VIEW keeps the clauses that it does not specify.
             clauses.account.get_or_insert(old.account);
             clauses.security.get_or_insert(old.security);
         }
@@ -95,7 +96,7 @@ impl Session {
         Ok(Prepared::Change(Box::new(wanted)))
     }
 
-    /// Drops views, one after the other; those that are missing are told at the end.
+    /// Drops views one at a time, and reports the missing ones at the end.
     pub(super) async fn drop_views(
         &mut self,
         views: &[TableName],
@@ -138,8 +139,8 @@ impl Session {
     }
 }
 
-/// The statement that makes a view on a shard, whatever of its name is there. Who may read the view is the cluster's
-/// matter: its accounts on the servers come and go, so none may own it.
+/// Builds the CREATE OR REPLACE VIEW for a shard. It uses SQL SECURITY INVOKER: the proxy checks
+/// access itself, and its backend accounts are temporary, so none can be the definer.
 fn create_sql(view: &TableName, materialized: bool, select: &str) -> String {
     let algorithm = if materialized { "ALGORITHM = TEMPTABLE " } else { "" };
     format!(
@@ -174,7 +175,7 @@ fn dropped(view: &TableName) -> Change {
     Change::DropTable { database: view.database.clone(), name: view.table.clone() }
 }
 
-/// No transaction has rows of it, so nobody has to wait.
+/// Builds a view's schema change. A view has no rows, so it waits for no transaction.
 fn of_view(view: &TableName, sql: String) -> Wanted {
     prepare::of_objects(BTreeSet::from([object(view)]), sql.as_bytes())
 }

@@ -1,4 +1,4 @@
-//! Has a server compute the shards of lines whose keys it converts, such as `2025/03/04`.
+//! Asks a server for the shards of lines whose keys need conversion, such as `2025/03/04`.
 
 use crate::{
     error::{
@@ -11,7 +11,7 @@ use shardline_backend::TextLimits;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::load::{LineOwner, Load, OwnerQueries};
 
-/// Lines of one INSERT.
+/// Maximum lines per INSERT.
 const ROWS_MAX: usize = 500;
 
 /// Returns the shard of each line.

@@ -1,4 +1,4 @@
-//! Where a procedure's statements run: its definition, and the settings that it was made under.
+//! The execution context of a procedure: its definition, and the settings it was created with.
 
 use super::{Stopped, frame::Frame};
 use crate::{cluster::programs::KNOWN_MAX, error::SqlError, execute::Position, session::Session};
@@ -8,7 +8,7 @@ use shardline_router::{definer::Clauses, lexer::SqlMode, plan::TableName, proced
 use shardline_wire::{OkPacket, status::Status};
 use std::sync::Arc;
 
-/// A procedure, and what it was made under.
+/// A procedure, and the settings it was created with.
 pub(super) struct Definition {
     pub(super) procedure: Arc<Procedure>,
     sql_mode: String,
@@ -19,7 +19,7 @@ pub(super) struct Definition {
     pub(super) definer: Option<Definer>,
 }
 
-/// What the session had before.
+/// The session settings to restore when a procedure returns.
 pub(super) struct Before {
     names: Names,
     sql_mode: Option<SqlLiteral>,
@@ -30,7 +30,7 @@ pub(super) struct Before {
 }
 
 impl Session {
-    /// Makes conversions before any is missed: a transaction that has called one keeps others from making it.
+    /// Creates conversion functions up front: a transaction that called one blocks its creation.
     pub(super) async fn prepare_conversions(&self, frame: &Frame) {
         let newest = self.exec.catalog().shards.keys().next_back().copied();
         let made = &self.exec.shared.programs.converting;
@@ -39,7 +39,7 @@ impl Session {
                 continue;
             }
             if let Err(error) = self.make_conversions(std::slice::from_ref(conversion)).await {
-                tracing::debug!(%error, "a conversion is left to the statement that needs it");
+                tracing::debug!(%error, "cannot create a conversion function; deferring it to first use");
             }
             let mut made = made.lock();
             if made.len() >= KNOWN_MAX {
@@ -49,7 +49,7 @@ impl Session {
         }
     }
 
-    /// A procedure as the shards have it now.
+    /// Fetches a procedure's current definition from a shard.
     pub(super) async fn definition(&mut self, name: &TableName) -> Result<Definition, Stopped> {
         let full = quote_qualified(&name.database, &name.table);
         let row = self.rows(format!("SHOW CREATE PROCEDURE {full}").as_bytes()).await?;
@@ -63,7 +63,10 @@ impl Session {
             return Err(SqlError::of_program(1305, b"42000", &missing).into());
         };
         let mode = self.exec.mode.changed_to(&sql_mode).map_err(|error| {
-            SqlError::not_supported(error.to_string(), "make it in another sql_mode")
+            SqlError::not_supported(
+                error.to_string(),
+                "recreate the procedure with a different sql_mode",
+            )
         })?;
         let clauses = Clauses::of(create.as_bytes(), mode);
         Ok(Definition {
@@ -76,7 +79,7 @@ impl Session {
         })
     }
 
-    /// Takes on what a procedure was made under, as the servers do.
+    /// Switches to the settings that the procedure was created with, as a server does.
     pub(super) fn enter_context(
         &mut self,
         definition: &Definition,
@@ -95,7 +98,7 @@ impl Session {
         let sql_mode = SqlLiteral::text(definition.sql_mode.as_bytes(), None);
         let sql_mode = sql_mode.map_err(|error| internal(&error))?;
         let before = self.exec.state.variable("sql_mode").cloned();
-        // The last that may fail: nothing else is changed yet.
+        // The last fallible step; nothing else has changed yet.
         let set = self.exec.state.set_variable("sql_mode", sql_mode);
         set.map_err(|error| internal(&error))?;
         let before = Before {
@@ -122,16 +125,16 @@ impl Session {
         self.set_definer(before.definer);
         self.text_collation = before.text_collation;
         match before.sql_mode {
-            // It was kept before, so there is room for it.
+            // The value was stored before, so it fits.
             Some(sql_mode) => drop(self.exec.state.set_variable("sql_mode", sql_mode)),
             None => self.exec.state.set_variable_default("sql_mode"),
         }
     }
 
-    /// The end of a CALL.
+    /// Queues the final OK packet of a CALL.
     pub(super) fn answer_called(&mut self, position: Position) {
         let status: Status = self.exec.status(position);
-        // MariaDB adds up the rows of all statements, MySQL tells the last one's.
+        // MariaDB sums the affected rows of all statements; MySQL reports the last statement's.
         let adds_up = self.exec.shared.wire.server_version.contains("MariaDB");
         let last = u64::try_from(self.exec.values.row_count).unwrap_or(0);
         let affected_rows = if adds_up { self.affected } else { last };

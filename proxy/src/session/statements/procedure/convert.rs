@@ -1,5 +1,5 @@
-//! Values become what the variables are: most are of the type already, and a server converts the others, by a function
-//! with a parameter of that type. So what does not fit is the error that one server would give.
+//! Converts values to the types of procedure variables. Most already match. A server converts the
+//! rest through a function with a parameter of that type, so errors match a single server's.
 
 use super::{
     Stopped,
@@ -27,7 +27,7 @@ use shardline_wire::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The servers' number for a function that is not there.
+/// The server error number for an unknown function.
 const NO_FUNCTION: u16 = 1305;
 
 /// A value with its column.
@@ -49,7 +49,8 @@ impl Cell {
         Cell { column, value: value.map(Bytes::from) }
     }
 
-    /// Its value as SQL that compares as it does: a number, a moment or NULL. None for texts, whose collation counts.
+    /// Returns a literal that compares like the value, for a number, date, datetime or NULL. `None`
+    /// for strings, whose collation matters.
     pub(crate) fn compared(&self) -> Option<String> {
         let kind = self.column.kind;
         let is_number = matches!(kind, ColumnType::Decimal | ColumnType::NewDecimal)
@@ -63,7 +64,7 @@ impl Cell {
         self.as_sql(&Kind::Any).ok().filter(|_| compares).map(|value| value.typed().to_owned())
     }
 
-    /// Its value as SQL.
+    /// Returns the value as an SQL literal.
     pub(crate) fn literal(&self) -> Result<String, SqlError> {
         self.as_sql(&Kind::Any).map(|value| value.typed().to_owned())
     }
@@ -78,8 +79,8 @@ impl Cell {
     }
 }
 
-/// A query that gives an expression's value. A query in parentheses is that query: its rows need not be brought
-/// to one server.
+/// Builds a query for an expression's value. A parenthesized subquery is unwrapped, so that its
+/// rows need not be fetched to a compute node.
 pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
     let inner = || {
         let tokens = Lexer::tokenize(expression, mode).ok()?;
@@ -106,7 +107,7 @@ pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
 }
 
 impl Session {
-    /// The value of an expression, for a variable of that type.
+    /// Evaluates an expression for a variable of this type.
     pub(super) async fn value_for(
         &mut self,
         kind: &Kind,
@@ -117,7 +118,7 @@ impl Session {
             .await
     }
 
-    /// Puts values into variables.
+    /// Assigns values to variables, converting them as needed.
     pub(super) async fn put(
         &mut self,
         frame: &mut Frame,
@@ -159,7 +160,7 @@ impl Session {
         })
     }
 
-    /// The conversion to a type under the settings of now.
+    /// Returns the conversion to a type under the current settings.
     pub(super) fn conversion(&self, kind: &Kind) -> Option<Conversion> {
         let Kind::Declared { text, charset, .. } = kind else { return None };
         let collation = &self.text_collation;
@@ -200,12 +201,13 @@ impl Session {
             Err(failure) => return Err(Stopped::Ended(failure)),
         };
         let column = found.columns.into_iter().next();
-        let column = column.ok_or_else(|| SqlError::internal("a conversion gave no column"))?;
+        let column =
+            column.ok_or_else(|| SqlError::internal("a type conversion returned no column"))?;
         let value = found.rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten();
         Ok(Cell { column, value })
     }
 
-    /// Makes conversions on all shards, beside whatever transaction is open.
+    /// Creates conversion functions on all shards, outside any open transaction.
     pub(super) async fn make_conversions(&self, all: &[Conversion]) -> Result<(), SqlError> {
         let distributed = &self.exec.shared.distributed;
         let shards = self.exec.catalog().shard_ids();
@@ -216,10 +218,10 @@ impl Session {
                 return Err(unreachable(&reason));
             }
             let connection = distributed.control.connection(shard).await;
-            // It is not given back, and so nobody else has its sql_mode.
+            // The connection is never returned to the pool, so its sql_mode cannot leak.
             let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
             for Conversion { function, declared, sql_mode } in all {
-                // Making one that is there waits for all transactions that use it.
+                // Creating an existing function would wait for all transactions that use it.
                 if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
                     continue;
                 }
@@ -238,7 +240,7 @@ impl Session {
 }
 
 impl Stopped {
-    /// An error of a conversion says its parameter's name: the variable's is meant.
+    /// Replaces the conversion function's parameter name with the variable's in an error.
     fn about(self, variable: &str) -> Self {
         match self {
             Stopped::Raised(mut condition) => {
@@ -251,7 +253,7 @@ impl Stopped {
     }
 }
 
-/// Whether a statement needs a conversion that a shard does not have yet.
+/// Whether the error says that a shard lacks a conversion function.
 pub(super) fn lacks_conversion(error: &SqlError) -> bool {
     error.number == NO_FUNCTION
         && error.message_text().contains(&format!("{OWN_SCHEMA}.{CONVERSIONS}"))

@@ -1,5 +1,5 @@
-//! A running procedure: its variables, its open blocks and cursors, and who handles a condition. Pure: sessions
-//! run its statements ([`crate::session`]).
+//! The state of a running stored procedure: variables, open blocks, cursors and condition handlers.
+//! No I/O: [`crate::session`] runs its statements.
 
 pub(crate) mod value;
 
@@ -13,30 +13,30 @@ use value::Value;
 pub(crate) struct Frame {
     pub(crate) procedure: Arc<Procedure>,
     pub(crate) values: Vec<Value>,
-    /// What gives each variable's values its type.
+    /// For each variable, the function that converts values to its declared type.
     pub(crate) conversions: Vec<Option<Conversion>>,
-    /// The next instruction.
+    /// Index of the next instruction.
     pub(crate) at: usize,
     levels: Vec<Level>,
-    /// Open cursors: the rows that were not fetched yet, the last one first.
+    /// The unfetched rows of each open cursor, in reverse order.
     pub(crate) cursors: HashMap<usize, TextResult>,
 }
 
-/// A function on all shards whose parameter and result have a declared type, so that it converts values to that.
+/// A stored function on all shards that converts a value to its parameter's declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Conversion {
-    /// With its database.
+    /// The function name, qualified with its database.
     pub(crate) function: String,
     pub(crate) declared: String,
-    /// What it does with values that do not fit.
+    /// The SQL mode, which decides how values that do not fit are handled.
     pub(crate) sql_mode: String,
 }
 
-/// What went wrong, or is to be known.
+/// An error or warning raised in a procedure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Condition {
     pub(crate) error: SqlError,
-    /// The procedure goes on when nobody handles it.
+    /// Whether the procedure continues if no handler catches the condition.
     pub(crate) is_warning: bool,
 }
 
@@ -52,7 +52,7 @@ enum Level {
         cursors: Arc<[usize]>,
         end: usize,
     },
-    /// A handler of the block at `block` runs; afterwards it goes on at `back`.
+    /// A handler of the block at `block` is running; a CONTINUE handler resumes at `back`.
     Handling {
         block: usize,
         exits: bool,
@@ -74,7 +74,7 @@ impl Frame {
         }
     }
 
-    /// A text with the values of now.
+    /// Returns `text` as SQL, with the variables' current values substituted.
     pub(crate) fn written(&self, text: &Text) -> Vec<u8> {
         let mut sql = Vec::new();
         for part in &text.parts {
@@ -86,7 +86,7 @@ impl Frame {
                 Part::Value(variable, form) => (*variable, *form),
             };
             let Some(value) = self.values.get(variable) else { continue };
-            // Spaces keep it apart from what stands beside it.
+            // Spaces separate the value from adjacent tokens.
             let text = match form {
                 Form::Bare => format!(" {} ", value.bare()),
                 Form::Typed => format!(" {} ", value.typed()),
@@ -103,7 +103,7 @@ impl Frame {
         sql
     }
 
-    /// The value of an expression of integers, or NULL as None inside; None when a server must say it.
+    /// Evaluates an integer expression locally. `Some(None)` is NULL; `None` needs a server.
     pub(crate) fn computed(&self, text: &Text) -> Option<Option<i64>> {
         let value = |variable: usize| self.values.get(variable)?.integer();
         text.simple.as_ref()?.value(&value)
@@ -113,7 +113,7 @@ impl Frame {
         self.levels.push(Level::Block { handlers, cursors, end });
     }
 
-    /// Leaves so many blocks.
+    /// Exits the innermost `blocks` blocks.
     pub(crate) fn leave(&mut self, blocks: usize) {
         self.cut(self.levels.len().saturating_sub(blocks));
     }
@@ -126,7 +126,7 @@ impl Frame {
         }
     }
 
-    /// A handler's statement has ended.
+    /// Resumes execution after a handler's statement.
     pub(crate) fn handled(&mut self) {
         let handling = |level: &Level| matches!(level, Level::Handling { .. });
         let Some(at) = self.levels.iter().rposition(handling) else { return };
@@ -143,7 +143,7 @@ impl Frame {
         self.cut(block);
     }
 
-    /// The condition whose handler runs.
+    /// Returns the condition being handled, if any.
     pub(crate) fn condition(&self) -> Option<&Condition> {
         self.levels.iter().rev().find_map(|level| match level {
             Level::Handling { condition, .. } => Some(condition),
@@ -151,17 +151,17 @@ impl Frame {
         })
     }
 
-    /// Goes to the handler of a condition; `back` is where it goes on after one that continues.
+    /// Jumps to the handler for a condition. A CONTINUE handler resumes at `back`.
     ///
     /// # Errors
-    /// Nobody handles it.
+    /// Returns the condition if no handler catches it.
     pub(crate) fn raise(&mut self, condition: Condition, back: usize) -> Result<(), Condition> {
         let error = &condition.error;
         let mut level = self.levels.len();
         while let Some(next) = level.checked_sub(1) {
             level = next;
             match &self.levels[next] {
-                // Its own block does not handle what it meets.
+                // A condition raised in a handler skips the handlers of the same block.
                 Level::Handling { block, .. } => level = *block,
                 Level::Block { handlers, .. } => {
                     let best = |handler: &Handler| {

@@ -1,4 +1,4 @@
-//! The statements inside of a procedure: what they answer is kept back until it is known what to do with it.
+//! Runs the statements inside a procedure, buffering each response until its fate is known.
 
 use super::{Stopped, convert::Cell};
 use crate::{
@@ -21,13 +21,13 @@ use shardline_wire::{
 };
 use std::time::Instant;
 
-/// Rows that are kept for a cursor or a variable, in bytes.
+/// Maximum bytes of rows buffered for a cursor or a variable.
 const ROWS_BYTES_MAX: usize = 64 << 20;
-/// A result that is longer is on its way to the client before it is known to be whole.
+/// A larger result starts streaming to the client before it is known to be complete.
 const RESULT_BYTES_MAX: usize = 1 << 20;
 
 impl Session {
-    /// Runs a statement; its rows go to the client, its OK and its error do not.
+    /// Runs a statement. Its result set goes to the client; its OK packet or error does not.
     pub(crate) async fn run_inside(
         &mut self,
         sql: &[u8],
@@ -47,7 +47,7 @@ impl Session {
         sent.map_err(|lost| Stopped::Ended(lost.into()))
     }
 
-    /// Has results come in UTF-8; returns what is to be set again.
+    /// Switches results to UTF-8. Returns the character sets to restore.
     pub(super) fn read_utf8(&mut self) -> Result<Names, SqlError> {
         let names = self.exec.state.names().clone();
         let utf8 = Names::new(names.client(), Some("utf8mb4"), names.collation());
@@ -55,7 +55,7 @@ impl Session {
         Ok(names)
     }
 
-    /// The rows of a query, which the client does not see.
+    /// Runs a query and returns its rows in UTF-8, without sending them to the client.
     pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
         let names = self.read_utf8()?;
         let rows = self.rows_as_shown(sql).await;
@@ -63,7 +63,7 @@ impl Session {
         rows
     }
 
-    /// The same in the character set of the session's results.
+    /// Like [`Session::rows`], but in the session's `character_set_results`.
     pub(crate) async fn rows_as_shown(&mut self, sql: &[u8]) -> Result<TextResult, Stopped> {
         let counts = (self.exec.values.row_count, self.exec.values.found_rows);
         let lifted = self.exec.lift_limits();
@@ -74,18 +74,19 @@ impl Session {
         if held.overflown {
             return Err(SqlError::not_supported(
                 format!(
-                    "a query whose rows the proxy keeps gave more than {} MiB",
+                    "a query result that the proxy must buffer exceeds {} MiB",
                     ROWS_BYTES_MAX >> 20
                 ),
                 "read fewer rows or columns at once",
             )
             .into());
         }
-        let unreadable = || SqlError::internal("the rows inside of a procedure cannot be read");
+        let unreadable =
+            || SqlError::internal("cannot decode the result of a statement in a procedure");
         decoded(held.packets, self.exec.client.capabilities).ok_or_else(|| unreadable().into())
     }
 
-    /// The one value of a query that has one.
+    /// Runs a scalar query and returns its value.
     pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, Stopped> {
         let mut rows = self.rows(sql).await?;
         if rows.rows.len() > 1 {
@@ -124,10 +125,10 @@ impl Session {
             Err(Failure::Answered) if !held.overflown => match last_error(held.packets) {
                 Some(error) => Err(server_error(&error).into()),
                 None => {
-                    Err(SqlError::internal("a shard's error inside of a procedure is lost").into())
+                    Err(SqlError::internal("cannot decode a shard's error in a procedure").into())
                 }
             },
-            // The client has a part of the answer.
+            // After an overflow the client has part of the response, so no handler may run.
             Err(Failure::Sql(error)) if !held.overflown && !self.is_interrupted(&error) => {
                 Err(error.into())
             }
@@ -136,7 +137,7 @@ impl Session {
     }
 }
 
-/// The next payload; large ones, of several packets, are none.
+/// Splits off the next payload; `None` if it is incomplete or spans several packets.
 fn next(packets: &mut BytesMut) -> Option<Bytes> {
     let header = packets.get(..HEADER_LENGTH)?;
     let length =
@@ -157,7 +158,7 @@ fn last_error(mut packets: BytesMut) -> Option<ErrPacket> {
         .and_then(|payload| ErrPacket::decode(&payload).ok())
 }
 
-/// A result set of the text protocol; one without columns where there was an OK packet.
+/// Decodes a text-protocol result set. An OK packet yields one without columns.
 fn decoded(mut packets: BytesMut, capabilities: Capabilities) -> Option<TextResult> {
     let first = next(&mut packets)?;
     if first.first() == Some(&OK) {

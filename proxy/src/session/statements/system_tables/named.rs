@@ -1,4 +1,4 @@
-//! Where a query names tables of `information_schema` that others stand for, and how it writes their columns. Pure.
+//! Finds the `information_schema` tables to replace in a query, and its column spellings. No I/O.
 
 use super::stand_in::CORRECTED;
 use shardline_model::sql::quote_identifier;
@@ -9,9 +9,9 @@ use shardline_router::{
 use std::{borrow::Cow, ops::Range};
 
 const SCHEMA: &str = "information_schema";
-/// Words before a table in a query.
+/// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 3] = ["FROM", "JOIN", "STRAIGHT_JOIN"];
-/// Words behind a table that are no name for it.
+/// Keywords that can follow a table name and are not an alias.
 const BEHIND_TABLES: [&str; 22] = [
     "WHERE",
     "GROUP",
@@ -37,14 +37,14 @@ const BEHIND_TABLES: [&str; 22] = [
     "PROCEDURE",
 ];
 
-/// Words between SELECT and what it gives.
+/// Keywords between SELECT and the select list.
 const BEFORE_ITEMS: [&str; 2] = ["ALL", "DISTINCT"];
-/// Of `information_schema.table.column`.
+/// Number of tokens in `information_schema.table.column`.
 const COLUMN_TOKENS: usize = 5;
-/// The longest name that a column can be given, in characters.
+/// Maximum length of a column alias, in characters.
 const NAME_MAX: usize = 256;
 
-/// Whether the schema's name is anywhere in a text, or it is the session's database.
+/// Whether the SQL mentions `information_schema`, or that is the default database.
 pub(super) fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
     is_schema(database)
         || sql.windows(SCHEMA.len()).any(|text| text.eq_ignore_ascii_case(SCHEMA.as_bytes()))
@@ -54,17 +54,17 @@ fn is_schema(database: Option<&str>) -> bool {
     database.is_some_and(|name| name.eq_ignore_ascii_case(SCHEMA))
 }
 
-/// A query that reads such tables.
+/// A query that reads `information_schema` tables that must be replaced.
 pub(super) struct Query<'a> {
     sql: &'a [u8],
     tokens: Tokens<'a>,
-    /// The tokens of a table's name, and the table: where one is read, or qualifies a column.
+    /// The token range and the table of each reference, as a row source or a column qualifier.
     places: Vec<(Range<usize>, &'static str)>,
     all_columns: bool,
 }
 
 impl<'a> Query<'a> {
-    /// None when it reads none of them, or names one where that is not understood.
+    /// Parses a query; `None` if it reads no such table, or names one in an unknown position.
     pub(super) fn read(sql: &'a [u8], view: &SessionView<'_>) -> Option<Self> {
         let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
         let place = |index: usize| match named(&tokens, index) {
@@ -88,7 +88,7 @@ impl<'a> Query<'a> {
         Some(Self { sql, tokens, places, all_columns })
     }
 
-    /// The tables, each once.
+    /// Returns the distinct tables that the query references.
     pub(super) fn tables(&self) -> Vec<&'static str> {
         let mut tables: Vec<_> = self.places.iter().map(|(_, table)| *table).collect();
         tables.sort_unstable();
@@ -96,12 +96,12 @@ impl<'a> Query<'a> {
         tables
     }
 
-    /// Whether it may read one of these columns.
+    /// Whether the query may read any of these columns.
     pub(super) fn reads_any(&self, columns: &[&str]) -> bool {
         self.all_columns || columns.iter().any(|column| self.written(column).is_some())
     }
 
-    /// How it writes a column, which its answer is to be called; None where `*` calls it by its name.
+    /// Returns the query's spelling of a column, for the result header; `None` if it uses `*`.
     pub(super) fn spelling(&self, column: &str) -> Option<Cow<'_, str>> {
         self.written(column).filter(|_| !self.all_columns)
     }
@@ -111,7 +111,7 @@ impl<'a> Query<'a> {
         names.find(|name| name.eq_ignore_ascii_case(column))
     }
 
-    /// The text with these in the places of the tables.
+    /// Returns the SQL with each table replaced by its entry in `texts`.
     pub(super) fn with(&self, texts: &[(&'static str, String)]) -> Vec<u8> {
         let mut edits = self.names();
         for (name, table) in &self.places {
@@ -140,7 +140,7 @@ impl<'a> Query<'a> {
         sql
     }
 
-    /// Columns whose text changes are called by what it was, as a server does.
+    /// Aliases rewritten select items with their original text, as a server would name them.
     fn names(&self) -> Vec<(Range<usize>, Vec<u8>)> {
         let changes =
             |item: &Range<usize>| self.places.iter().any(|(name, _)| item.contains(&name.start));
@@ -168,7 +168,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// The tokens of each thing that a SELECT gives.
+/// Returns the token range of each item in the select list.
 fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
     let (mut items, mut depth) = (Vec::new(), 0_usize);
     if !tokens.is_keyword(0, "SELECT") {
@@ -196,7 +196,7 @@ fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
     items
 }
 
-/// Whether what ends with that token has a name of its own.
+/// Whether the select item that ends at token `last` has an alias.
 fn is_named(tokens: &Tokens<'_>, last: usize) -> bool {
     let is_name = matches!(
         tokens.kind(last),
@@ -209,7 +209,7 @@ fn is_named(tokens: &Tokens<'_>, last: usize) -> bool {
     is_name && before.is_some_and(ends_value)
 }
 
-/// `information_schema.table` at that token.
+/// Matches `information_schema.table` at token `index`.
 fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
     if tokens.kind(index + 1) != Some(TokenKind::Dot) {
         return None;
@@ -221,7 +221,7 @@ fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
     corrected(&tokens.identifier(index + 2)?)
 }
 
-/// A table without its schema at that token, where nothing but a table may stand.
+/// Matches an unqualified table name at token `index`, where only a table can appear.
 fn bare(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
     let table = corrected(&tokens.identifier(index)?)?;
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
@@ -236,12 +236,12 @@ fn corrected(name: &str) -> Option<&'static str> {
     CORRECTED.into_iter().find(|table| table.eq_ignore_ascii_case(name))
 }
 
-/// Whether a column stands behind it.
+/// Whether the table name at `index` qualifies a column.
 fn qualifies(tokens: &Tokens<'_>, index: usize) -> bool {
     [1, 3].iter().all(|behind| tokens.kind(index + behind) == Some(TokenKind::Dot))
 }
 
-/// Whether a table stands there that is read.
+/// Whether the name at `index` is in the position of a row source.
 fn is_read(tokens: &Tokens<'_>, index: usize) -> bool {
     let Some(before) = index.checked_sub(1) else { return false };
     match tokens.kind(before) {

@@ -1,4 +1,4 @@
-//! What stands for a table of `information_schema`: a derived one with the same columns. Pure.
+//! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
 use super::named::Query;
 use crate::{cluster::registry::SessionView, session::statements::ddl::global::PREFIX};
@@ -13,7 +13,7 @@ use shardline_txn_driver::restricted::ROLE_PREFIX;
 pub(super) const TABLES: &str = "TABLES";
 pub(super) const PARTITIONS: &str = "PARTITIONS";
 pub(super) const PROCESSLIST: &str = "PROCESSLIST";
-/// The tables that others stand for.
+/// The tables that are replaced.
 pub(super) const CORRECTED: [&str; 13] = [
     "APPLICABLE_ROLES",
     "COLUMNS",
@@ -29,7 +29,7 @@ pub(super) const CORRECTED: [&str; 13] = [
     TABLES,
     "TRIGGERS",
 ];
-/// Columns of TABLES and PARTITIONS that are figures of one server.
+/// The columns of TABLES and PARTITIONS that hold per-server statistics.
 pub(super) const FIGURES: [&str; 7] = [
     "TABLE_ROWS",
     "AVG_ROW_LENGTH",
@@ -40,22 +40,22 @@ pub(super) const FIGURES: [&str; 7] = [
     "UPDATE_TIME",
 ];
 
-/// What is known for one query.
+/// The inputs for building one query's substitute tables.
 pub(super) struct StandIn<'a> {
     pub(super) query: &'a Query<'a>,
     pub(super) catalog: &'a Catalog,
     /// For each table or partition its schema and [name](name_of), then [`FIGURES`].
     pub(super) figures: &'a [Vec<Option<Vec<u8>>>],
-    /// The cluster's, where they are asked for.
+    /// The cluster's sessions, if the query reads PROCESSLIST.
     pub(super) sessions: &'a [SessionView],
-    /// Status variables that the proxy knows better.
+    /// The status variables that the proxy overrides.
     pub(super) status: &'a [(&'static str, String)],
-    /// Its servers call columns as the query writes them.
+    /// Whether the servers are MariaDB, which names result columns as the query spells them.
     pub(super) mariadb: bool,
 }
 
 impl StandIn<'_> {
-    /// The derived table, in parentheses, of these columns.
+    /// Builds the parenthesized derived table with these columns.
     pub(super) fn text(&self, table: &str, columns: &[String]) -> String {
         let items = columns.iter().map(|column| {
             let name = self.query.spelling(column).filter(|_| self.mariadb);
@@ -80,7 +80,7 @@ impl StandIn<'_> {
             // Without a role, MariaDB has one row with NULL.
             "ENABLED_ROLES" if self.mariadb => String::new(),
             "APPLICABLE_ROLES" | "ENABLED_ROLES" => format!(" WHERE NOT {}", is_backend_role()),
-            // The server's own connections are none of the cluster's sessions.
+            // The server's connections are not the cluster's sessions.
             PROCESSLIST => " WHERE FALSE".to_owned(),
             _ => {
                 let own = format!(" WHERE t.TABLE_SCHEMA <> '{OWN_SCHEMA}'");
@@ -103,7 +103,7 @@ impl StandIn<'_> {
         text
     }
 
-    /// The keys whose values are unique over all shards, which are plain indexes there.
+    /// Returns the global unique keys, which are plain indexes on the shards.
     fn unique(&self) -> impl Iterator<Item = (&Table, &GlobalIndex)> {
         let indexes = self.catalog.global_indexes.values().filter(|index| index.keeps_apart());
         indexes.filter_map(|index| Some((self.catalog.table_by_id(index.of)?.as_ref(), &**index)))
@@ -150,7 +150,7 @@ fn is_backend_role() -> String {
     format!("(LEFT(t.ROLE_NAME, {}) = '{ROLE_PREFIX}')", ROLE_PREFIX.len())
 }
 
-/// What tells the rows `t` of TABLES or PARTITIONS apart within their schema: the table's name comes first.
+/// Returns the expression that identifies row `t` within its schema. The table name comes first.
 pub(super) fn name_of(table: &str) -> &'static str {
     match table {
         PARTITIONS => "CONCAT_WS(0x00, t.TABLE_NAME, t.PARTITION_NAME, t.SUBPARTITION_NAME)",
@@ -158,7 +158,7 @@ pub(super) fn name_of(table: &str) -> &'static str {
     }
 }
 
-/// A value of a session's row in PROCESSLIST. What no proxy counts is 0.
+/// Returns a column of a session's PROCESSLIST row. Columns that proxies do not track are 0.
 fn of_session(column: &str, session: &SessionView) -> String {
     match column {
         "ID" => session.id.to_string(),
@@ -175,7 +175,7 @@ fn of_session(column: &str, session: &SessionView) -> String {
     }
 }
 
-/// A value of the rows with one of these names, another one for the others.
+/// Builds an expression that yields `value` for rows with one of these names, else `other`.
 fn when<'a>(
     columns: &str,
     names: impl Iterator<Item = [&'a String; 3]>,
@@ -189,7 +189,7 @@ fn when<'a>(
     }
 }
 
-/// How many rows a unique key has that its plain index has not.
+/// Returns how many more rows a unique key has in `table` than its plain index.
 fn more_rows(table: &str, index: &GlobalIndex) -> usize {
     match table {
         "TABLE_CONSTRAINTS" => 1,
@@ -198,7 +198,7 @@ fn more_rows(table: &str, index: &GlobalIndex) -> usize {
     }
 }
 
-/// A value of such a row; `place` is the key's column.
+/// Returns a column of a unique key's extra row. `place` is the position in the key.
 fn of_key(column: &str, table: &Table, index: &GlobalIndex, place: usize) -> String {
     match column {
         "CONSTRAINT_CATALOG" | "TABLE_CATALOG" => "'def'".to_owned(),
@@ -213,12 +213,12 @@ fn of_key(column: &str, table: &Table, index: &GlobalIndex, place: usize) -> Str
     }
 }
 
-/// The figures of one table as a query without tables; the first names the columns.
+/// Renders one table's statistics as a SELECT of literals. The first one names the columns.
 fn of_table(row: &[Option<Vec<u8>>], first: bool) -> Option<String> {
     let name = String::from_utf8_lossy(row.first()?.as_deref()?);
     let (schema, table) = name.split_once('\0')?;
     let mut items = Vec::with_capacity(2 + FIGURES.len());
-    // Names differ by the case of their letters.
+    // Names are case-sensitive.
     items.extend(
         [("d", schema), ("n", table)]
             .map(|(column, name)| (column, format!("{} COLLATE utf8mb4_bin", hex(name)))),
@@ -236,7 +236,7 @@ fn of_table(row: &[Option<Vec<u8>>], first: bool) -> Option<String> {
     Some(format!("SELECT {}", items.collect::<Vec<_>>().join(", ")))
 }
 
-/// A text, whatever the session's character set and modes are.
+/// Renders a string literal that is independent of the session's character set and SQL mode.
 fn hex(text: &str) -> String {
     let digits: String = text.bytes().map(|byte| format!("{byte:02x}")).collect();
     if digits.is_empty() { "''".to_owned() } else { format!("_utf8mb4 0x{digits}") }

@@ -1,5 +1,4 @@
-//! Which columns a select list or a key list stands for, and whether they hold the whole
-//! shard key.
+//! Resolves a select list or key list to columns, and checks whether they cover the full shard key.
 
 use super::{Builder, KeyTarget};
 use crate::{
@@ -10,15 +9,14 @@ use crate::{
 };
 
 impl Builder<'_> {
-    /// The columns that `*` shows of a table.
+    /// The columns of a table reference that `*` expands to.
     pub(super) fn shown_columns(&self, instance: usize) -> Vec<usize> {
         let table = self.form.facts.instances[instance].table.as_ref();
         let columns = table.map(|table| table.columns.as_slice()).unwrap_or_default();
         (0..columns.len()).filter(|index| !columns[*index].invisible).collect()
     }
 
-    /// The place of a select item among the result's columns; None behind a star that
-    /// stands for a join.
+    /// The result position of a select item; `None` if it follows a `*` that expands a join.
     pub(super) fn visible(&self, index: usize) -> Option<usize> {
         let before = self.form.items[..index].iter().map(|item| match &item.kind {
             ItemKind::Star(of) => match of.as_slice() {
@@ -77,8 +75,8 @@ impl Builder<'_> {
         columns
     }
 
-    /// Whether these columns hold the whole shard key of a table that is not
-    /// null-supplied: equal values are then on one shard.
+    /// Whether `columns` cover the full shard key of a table that is not NULL-extended, so that
+    /// equal values are on one shard.
     pub(super) fn covers_key(&self, columns: &[BoundColumn]) -> bool {
         let facts = &self.form.facts;
         let supplied =

@@ -1,4 +1,4 @@
-//! GROUP_CONCAT in the order of columns, over groups that span shards. See `docs/decisions/0055-texts-and-dispersion.md`.
+//! Merging of `GROUP_CONCAT(.. ORDER BY columns)` for cross-shard groups.
 
 use super::{Builder, refuse};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 use std::ops::Range;
 
-/// What stands in the parentheses.
+/// The arguments of a GROUP_CONCAT call.
 struct Call {
     values: Range<usize>,
     order_by: Vec<(OrderItem, BoundColumn)>,
@@ -20,7 +20,7 @@ struct Call {
 }
 
 impl Builder<'_> {
-    /// The columns by which it cuts groups.
+    /// The ORDER BY columns of a GROUP_CONCAT, which become subgroup keys.
     pub(super) fn ordering_columns(&self, aggregate: &Aggregate) -> Option<Vec<BoundColumn>> {
         Some(self.call(aggregate)?.order_by.into_iter().map(|(_, column)| column).collect())
     }
@@ -30,7 +30,7 @@ impl Builder<'_> {
         aggregate: &Aggregate,
     ) -> Result<Concatenation, Refusal> {
         let Some(call) = self.call(aggregate) else {
-            return refuse("this form of GROUP_CONCAT is not merged", "order it by columns");
+            return refuse("cannot merge this form of GROUP_CONCAT", "order it by plain columns");
         };
         let mut order_by = Vec::new();
         for (key, _) in call.order_by {
@@ -42,7 +42,7 @@ impl Builder<'_> {
         Ok(Concatenation {
             order_by,
             distinct: aggregate.distinct,
-            // In the character set of the values.
+            // Convert the separator to the character set of the values.
             separator: self.hidden(
                 [b"MIN(CONCAT(LEFT(CONCAT(", values.as_slice(), b"),0),", separator, b"))"]
                     .concat(),
@@ -63,7 +63,7 @@ impl Builder<'_> {
         let keys = order_items(pieces, order + 2..if is_separated { end - 2 } else { end });
         let keys = keys.into_iter().map(|key| {
             let column = column_at(pieces, key.expr.clone(), facts)?;
-            // Servers group long values by their beginnings.
+            // Servers group long values by a prefix only.
             let kind = &facts.definition(column)?.column_type;
             let is_long = ["text", "blob", "json"].iter().any(|long| kind.ends_with(long));
             (!is_long).then_some((key, column))

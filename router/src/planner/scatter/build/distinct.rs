@@ -1,5 +1,5 @@
-//! COUNT, SUM and AVG of DISTINCT values that several shards have: every shard cuts its
-//! groups further by the values, and the merge counts each value once.
+//! Cross-shard COUNT, SUM and AVG with DISTINCT: each shard splits its groups into subgroups by
+//! value, and the merge counts each value once.
 
 use super::{Builder, KeyTarget, refuse};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 };
 use std::ops::Range;
 
-/// Words of expressions that are numbers when their operands are.
+/// Keywords and functions whose result is numeric if their operands are.
 const NUMERIC_WORDS: &[&str] = &[
     "NULL", "TRUE", "FALSE", "DIV", "MOD", "ABS", "SIGN", "ROUND", "FLOOR", "CEIL", "CEILING",
     "TRUNCATE", "IF", "IFNULL", "NULLIF", "COALESCE", "CASE", "WHEN", "THEN", "ELSE", "END", "AND",
@@ -25,7 +25,7 @@ const NUMERIC_WORDS: &[&str] = &[
 ];
 
 impl Builder<'_> {
-    /// Whether an aggregate counts values once of which several shards may have the same, or puts them in order.
+    /// Whether subgroups are needed: for GROUP_CONCAT, or DISTINCT values that may span shards.
     pub(super) fn cuts_groups(&self) -> bool {
         let form = self.form;
         let items = form.items.iter().map(|item| item.kind.clone());
@@ -41,7 +41,7 @@ impl Builder<'_> {
         })
     }
 
-    /// A column that is no group key is an error in some modes. The shards would not say so of one that cuts groups.
+    /// Refuses a selected subgroup key: it would hide an ONLY_FULL_GROUP_BY error on the shards.
     pub(super) fn check_beside_cuts(&self, keys: &[KeyTarget]) -> Result<(), Refusal> {
         let form = self.form;
         let of_item = |index: &usize| match form.items.get(*index).map(|item| &item.kind) {
@@ -66,22 +66,22 @@ impl Builder<'_> {
         let mut shown = (0..form.items.len()).filter_map(|index| of_item(&index));
         match shown.any(|column| counted.contains(&column) && !grouped.contains(&column)) {
             true => refuse(
-                "a column is selected whose DISTINCT values are counted, and that is no group key",
-                "group by it too",
+                "a selected column in a DISTINCT or ordered aggregate is not in GROUP BY",
+                "add the column to GROUP BY",
             ),
             false => Ok(()),
         }
     }
 
-    /// The arguments that are columns.
+    /// The aggregate's arguments that are plain columns.
     fn arguments(&self, aggregate: &Aggregate) -> Vec<BoundColumn> {
         let arguments = self.pieces.split_commas(aggregate.argument.clone()).into_iter();
         let bare = arguments.map(|argument| without_parentheses(self.pieces, argument));
         bare.filter_map(|a| column_at(self.pieces, a, &self.form.facts)).collect()
     }
 
-    /// What the shards compute instead of the aggregate of DISTINCT values: a column of the
-    /// same type, which costs little.
+    /// The placeholder that shards compute instead of a DISTINCT aggregate: a cheap expression of
+    /// the same type.
     pub(super) fn uncut_text(&self, aggregate: &Aggregate) -> Vec<u8> {
         let argument = self.splicer.text(aggregate.argument.clone());
         let name = match aggregate.function {
@@ -92,7 +92,7 @@ impl Builder<'_> {
         [name.as_bytes(), &argument, b")"].concat()
     }
 
-    /// Another text for a select item, whose column keeps its name.
+    /// Replaces a select item's SQL, keeping its column name.
     pub(super) fn replace_item(&mut self, index: usize, text: Vec<u8>) {
         let item = &self.form.items[index];
         let named = self.aliases.iter().any(|edit| edit.pieces.start == item.expr.end);
@@ -102,7 +102,7 @@ impl Builder<'_> {
         self.replaced.push(Edit { pieces: item.expr.clone(), text });
     }
 
-    /// How an aggregate of DISTINCT values is merged from groups that are cut by them.
+    /// Plans how a DISTINCT aggregate is merged from subgroups.
     pub(super) fn merge_distinct(
         &mut self,
         aggregate: &Aggregate,
@@ -120,7 +120,7 @@ impl Builder<'_> {
         })
     }
 
-    /// Cuts the shards' groups by an expression.
+    /// Adds an expression as a subgroup key.
     pub(super) fn cut_by(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
         let text = self.splicer.text(expr.clone());
         let plain = |value| SortColumn { value, weight: None, pad: None };
@@ -142,7 +142,7 @@ impl Builder<'_> {
                 let weights = Weights::of(&text, &compare, &self.form.facts)?;
                 let weight = weights.weight.map(|weight| self.key_column(weight, is_column));
                 let pad = weights.pad.map(|pad| self.key_column(pad, is_column));
-                // What is certainly text needs its weight alone.
+                // A value known to be a string needs only its weight.
                 let value = match (weight, &compare) {
                     (None, _) | (_, Comparison::Unknown) => self.key_column(text, is_column),
                     (Some(weight), _) => weight,
@@ -152,7 +152,7 @@ impl Builder<'_> {
         }
     }
 
-    /// Cuts the shards' groups by the number that an expression is to SUM and AVG.
+    /// Adds an expression's numeric value, as SUM and AVG see it, as a subgroup key.
     fn cut_by_number(&mut self, expr: Range<usize>) -> Result<SortColumn, Refusal> {
         let column = column_at(self.pieces, expr.clone(), &self.form.facts);
         if column.and_then(|column| self.form.facts.definition(column)).is_some_and(is_number) {
@@ -160,7 +160,8 @@ impl Builder<'_> {
         }
         if !self.is_numeric(expr.clone()) {
             return refuse(
-                "SUM and AVG of DISTINCT values over groups that span several shards take columns that are not times, and expressions of numbers",
+                "cross-shard SUM(DISTINCT) and AVG(DISTINCT) support only numeric expressions \
+                 and columns other than TIME, DATETIME and TIMESTAMP",
                 "SELECT DISTINCT the values and add them in the client, or group by the shard key",
             );
         }
@@ -173,8 +174,8 @@ impl Builder<'_> {
         Ok(SortColumn { value, weight: None, pad: None })
     }
 
-    /// Whether an expression is a number whatever its columns hold, or a column whose number
-    /// is the same to SUM as to `+`. Servers round times with a fraction to be distinct.
+    /// Whether an expression is always numeric, or is a column that converts to the same number for
+    /// SUM as for `+`. Servers round fractional times before applying DISTINCT.
     pub(super) fn is_numeric(&self, expr: Range<usize>) -> bool {
         let facts = &self.form.facts;
         if let Some(column) = column_at(self.pieces, expr.clone(), facts) {
@@ -204,8 +205,8 @@ impl Builder<'_> {
         }
     }
 
-    /// A hidden column of what the shards group by. Of a column it is valid as it is; other
-    /// expressions are put into MIN.
+    /// Adds a hidden column for a subgroup key. A plain column is valid as is; other expressions
+    /// are wrapped in MIN.
     fn key_column(&mut self, text: Vec<u8>, is_column: bool) -> ColumnRef {
         self.in_groups = !is_column;
         let column = self.hidden(text);
@@ -213,8 +214,7 @@ impl Builder<'_> {
         column
     }
 
-    /// Whether an expression has the same value on every row. (GROUP BY would take a number
-    /// for a position.)
+    /// Whether an expression is constant. GROUP BY would treat a number as a position.
     fn is_constant(&self, expr: Range<usize>) -> bool {
         let named = |index: usize| {
             self.pieces.identifier(index).is_some()

@@ -1,5 +1,4 @@
-//! Groups whose rows are on several shards: what every shard computes of its part of a
-//! group, and how the parts are merged.
+//! Cross-shard groups: the partial aggregates that each shard computes, and how they are merged.
 
 use super::{Builder, KeyTarget, refuse};
 use crate::{
@@ -17,19 +16,19 @@ use crate::{
 use std::ops::Range;
 
 impl Builder<'_> {
-    /// Groups whose rows are on several shards: partial results are merged.
+    /// Plans the merge of partial groups.
     pub(super) fn merge_groups(&mut self, keys: &[KeyTarget]) -> Result<Merge, Refusal> {
         let shape = &self.form.shape;
         if shape.having.is_some() {
             return refuse(
-                "HAVING over groups that span several shards is not supported yet",
+                "HAVING on cross-shard groups is not supported yet",
                 "filter the groups in the client, or group by the shard key",
             );
         }
         if shape.distinct {
             return refuse(
-                "DISTINCT together with groups that span several shards is not supported yet",
-                "leave DISTINCT out, or group by the shard key",
+                "DISTINCT with cross-shard groups is not supported yet",
+                "remove DISTINCT, or group by the shard key",
             );
         }
         let one_row = shape.group_by.is_empty();
@@ -66,10 +65,10 @@ impl Builder<'_> {
         Ok(merge)
     }
 
-    /// Partial groups must all arrive: neither order nor limit before the merge.
+    /// Removes ORDER BY and LIMIT from the shard SQL: the merge needs all partial groups.
     fn send_all_groups(&mut self, one_row: bool) {
         let shape = &self.form.shape;
-        // One row has no order, but a server says what is wrong with it.
+        // A single row needs no order, but keep the clause so that the server validates it.
         if !(one_row && self.cuts.is_empty()) {
             self.remove(shape.order_pieces.clone());
         }
@@ -84,14 +83,14 @@ impl Builder<'_> {
             self.splicer.edits.push(Edit { pieces: at..at, text: [word, &cuts].concat() });
         }
         if !(one_row && cuts.is_empty()) {
-            // Servers sort groups unless told otherwise.
+            // Servers sort groups by default.
             let tail = self.tail();
             self.splicer.edits.push(Edit { pieces: tail..tail, text: b"ORDER BY NULL".to_vec() });
         }
         self.all_rows(None);
     }
 
-    /// The column by which groups are ordered.
+    /// The sort column for one ORDER BY key over merged groups.
     fn group_order(
         &mut self,
         target: &KeyTarget,
@@ -110,21 +109,21 @@ impl Builder<'_> {
         let ItemKind::Aggregate(aggregate) = kind_of(self.pieces, expr.clone(), &self.form.facts)
         else {
             return refuse(
-                "groups that span several shards are ordered by an expression around aggregates",
-                "order by the aggregates themselves, or in the client",
+                "cross-shard groups are ordered by an expression over aggregates",
+                "order by the plain aggregates, or sort in the client",
             );
         };
         if comparison(self.pieces, expr.clone(), &self.form.facts) != Comparison::ByType {
             return refuse(
-                "groups that span several shards are ordered by MIN or MAX of what may be a string",
-                "order them in the client, or group by the shard key",
+                "cross-shard groups are ordered by MIN or MAX of a value that may be a string",
+                "sort in the client, or group by the shard key",
             );
         }
         let shows_all = !matches!(aggregate.function, AggregateFunction::Dispersion(_));
         if matches!(target, KeyTarget::Item(_)) && shows_all {
             return self.sort_column(target, true);
         }
-        // It is not selected, or not with all digits: the shards send it in a hidden column, which is merged too.
+        // Not selected, or not at full precision: merge it in a hidden column.
         self.in_groups = false;
         let text = match cut && aggregate.counts_values_once() {
             true => self.uncut_text(&aggregate),
@@ -139,7 +138,7 @@ impl Builder<'_> {
         Ok(Some(SortColumn { value: column, weight: None, pad: None }))
     }
 
-    /// How the select item `index` is merged; None for what any row of a group has.
+    /// Plans how select item `index` is merged; `None` if any row of the group can supply it.
     fn aggregate(
         &mut self,
         index: usize,
@@ -151,29 +150,30 @@ impl Builder<'_> {
             ItemKind::Aggregate(aggregate) => aggregate.clone(),
             ItemKind::AroundAggregate => {
                 return refuse(
-                    "expressions over aggregates, and aggregates other than COUNT, SUM, MIN, MAX and AVG, are not supported yet over groups that span several shards",
+                    "cross-shard groups do not yet support expressions over aggregates, or \
+                     aggregates other than COUNT, SUM, MIN, MAX and AVG",
                     "select the plain aggregates and compute in the client, or group by the shard key",
                 );
             }
             ItemKind::Constant if one_row && cut => {
                 return refuse(
-                    "a constant beside aggregates of DISTINCT values is not supported yet over several shards",
-                    "leave the constant out",
+                    "cannot yet merge a constant together with DISTINCT aggregates",
+                    "remove the constant",
                 );
             }
             ItemKind::Constant => return Ok(None),
             _ if one_row => {
                 return refuse(
-                    "a column beside aggregates without GROUP BY has no defined value over several shards",
-                    "add GROUP BY, or leave the column out",
+                    "a nonaggregated column without GROUP BY is undefined across shards",
+                    "add GROUP BY, or remove the column",
                 );
             }
             _ => return Ok(None),
         };
         let Some(visible) = self.visible(index) else {
             return refuse(
-                "aggregates behind * are not supported over several shards",
-                "name the columns",
+                "aggregates after * are not supported in a cross-shard query",
+                "list the columns explicitly",
             );
         };
         let column = ColumnRef::Visible(visible);
@@ -187,13 +187,13 @@ impl Builder<'_> {
     fn moments(&mut self, aggregate: &Aggregate) -> Result<Moments, Refusal> {
         if !self.is_numeric(aggregate.argument.clone()) {
             return refuse(
-                "the dispersion of what may be no number is not merged",
-                "CAST it to a number",
+                "cannot merge VARIANCE or STDDEV of a possibly non-numeric value",
+                "CAST it to a numeric type",
             );
         }
         let value = self.splicer.text(aggregate.argument.clone());
         let call = |name: &str| [name.as_bytes(), b"((", &value, b")+0e0)"].concat();
-        // The average of equal values may be another one, and their variance would not be 0.
+        // AVG of equal values may differ from them, which would make the variance nonzero.
         let mean =
             [b"IF(", call("VAR_POP").as_slice(), b"=0,", &call("MIN"), b",", &call("AVG"), b")"]
                 .concat();
@@ -204,7 +204,7 @@ impl Builder<'_> {
         })
     }
 
-    /// How the aggregate `expr` comes together in `column`.
+    /// Chooses the function that merges the aggregate `expr` in `column`.
     fn merge_function(
         &mut self,
         aggregate: &Aggregate,
@@ -217,8 +217,8 @@ impl Builder<'_> {
         }
         let hides_digits = aggregate.hides_digits(self.pieces, &self.form.facts);
         if cut && hides_digits {
-            // Servers round each step of a sum in a table of groups, and the shards would have one.
-            return refuse("quotients beside DISTINCT values are not merged", "ROUND() them");
+            // Subgroups need a temporary table, in which servers round every step of a sum.
+            return refuse("cannot merge quotients with DISTINCT aggregates", "use ROUND()");
         }
         let with_digits =
             |sum: Vec<u8>| if hides_digits { [&sum, ALL_DIGITS].concat() } else { sum };
@@ -249,7 +249,7 @@ impl Builder<'_> {
                 let compare = comparison(self.pieces, expr.clone(), &self.form.facts);
                 if cut && compare == Comparison::Number("+0") {
                     return refuse(
-                        "MIN and MAX of BIT beside aggregates of DISTINCT values over several shards are not supported",
+                        "cannot merge MIN or MAX of a BIT column with DISTINCT aggregates",
                         "use MIN(column + 0)",
                     );
                 }

@@ -1,5 +1,5 @@
-//! What the keys of ORDER BY and GROUP BY stand for: a select item, a column behind a star,
-//! or an expression of their own.
+//! Resolves ORDER BY and GROUP BY keys to a select item, a column covered by `*`, or a separate
+//! expression.
 
 use super::{Builder, KeyTarget, refuse};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 use std::ops::Range;
 
 impl Builder<'_> {
-    /// What a key of ORDER BY (`order`) or GROUP BY stands for.
+    /// Resolves a key of ORDER BY (if `order`) or GROUP BY.
     pub(super) fn target(&self, expr: Range<usize>, order: bool) -> Result<KeyTarget, Refusal> {
         let (pieces, facts) = (self.pieces, &self.form.facts);
         if expr.len() == 1 {
@@ -19,8 +19,8 @@ impl Builder<'_> {
                 Some(TokenKind::Integer) => return self.position(expr.start),
                 Some(TokenKind::Parameter) => {
                     return refuse(
-                        "a parameter as a key of ORDER BY or GROUP BY is a constant",
-                        "write the column's name or its position in the text",
+                        "a parameter used as an ORDER BY or GROUP BY key is a constant",
+                        "write the column name or position in the SQL text",
                     );
                 }
                 _ if pieces.is_word(expr.start, "NULL") => return Ok(KeyTarget::Nothing),
@@ -28,7 +28,7 @@ impl Builder<'_> {
             }
             if let Some(name) = pieces.identifier(expr.start) {
                 let column = column_at(pieces, expr.clone(), facts);
-                // In GROUP BY a column hides an alias; in ORDER BY it is the other way round.
+                // In GROUP BY a column shadows an alias; in ORDER BY the alias wins.
                 if order || column.is_none() {
                     let named = |item: &Item| {
                         item.name(facts).is_some_and(|n| n.to_lowercase() == name.to_lowercase())
@@ -41,8 +41,8 @@ impl Builder<'_> {
                     && !facts.columns().any(|column| same_name(&column.name, &name))
                 {
                     return refuse(
-                        "a key may name a select item by its text",
-                        "give the item an alias",
+                        "a quoted key may refer to a select item by its SQL text",
+                        "give the select item an alias",
                     );
                 }
             }
@@ -77,16 +77,14 @@ impl Builder<'_> {
             let item = self.form.items.iter().find(named)?;
             let column = column_at(self.pieces, index..index + 1, facts);
             let same = matches!((column, &item.kind), (Some(a), ItemKind::Column(b)) if a == *b);
-            // GROUP BY takes the column, as a hidden column does.
+            // GROUP BY resolves to the column, as a hidden column does.
             let hidden = column.is_some() && !order;
             (!same && !hidden).then(|| name.into_owned())
         };
         if let Some(alias) = expr.into_iter().find_map(aliased) {
             return Err(Refusal::not_supported(
-                format!(
-                    "an ORDER BY or GROUP BY expression uses the alias '{alias}' over several shards"
-                ),
-                "write the expression that the alias stands for",
+                format!("a cross-shard ORDER BY or GROUP BY expression uses alias '{alias}'"),
+                "replace the alias with its expression",
             ));
         }
         Ok(())
@@ -99,7 +97,7 @@ impl Builder<'_> {
             Err(Refusal::new(
                 1054,
                 format!("Unknown column '{text}' in 'order clause'"),
-                "positions count the select list's columns from 1",
+                "column positions refer to the select list and start at 1",
             ))
         };
         let Some(mut left) = position else { return unknown() };
@@ -108,8 +106,8 @@ impl Builder<'_> {
                 ItemKind::Star(of) => {
                     let [instance] = of.as_slice() else {
                         return refuse(
-                            "a position behind the * of a join is not supported over several shards",
-                            "write the column's name",
+                            "cannot resolve a column position past the * of a cross-shard join",
+                            "use the column name",
                         );
                     };
                     let shown = self.shown_columns(*instance);

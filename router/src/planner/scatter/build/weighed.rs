@@ -1,4 +1,4 @@
-//! The columns by which values are compared when rows are merged.
+//! Builds the sort columns by which the merge compares values.
 
 use super::{Builder, KeyTarget};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 use shardline_model::sql::quote_qualified;
 
 impl Builder<'_> {
-    /// The column by which a target is compared. For `order`, an ENUM goes by its number.
+    /// The sort column for a target. If `order` is set, an ENUM compares by its index.
     pub(super) fn sort_column(
         &mut self,
         target: &KeyTarget,
@@ -55,7 +55,7 @@ impl Builder<'_> {
         self.weighted(value, &text, &compare).map(Some)
     }
 
-    /// The number that a value is compared by, where its form does not show it.
+    /// Adds a hidden numeric sort column for a value whose text form does not compare correctly.
     pub(super) fn numbered(&mut self, text: &[u8], compare: &Comparison) -> Option<SortColumn> {
         let Comparison::Number(suffix) = compare else { return None };
         let value = self.hidden([b"(", text, b")", suffix.as_bytes()].concat());
@@ -71,7 +71,7 @@ impl Builder<'_> {
         (text, kind.unwrap_or(Comparison::Unknown))
     }
 
-    /// A value with the hidden weights that it is compared by.
+    /// Builds a sort column from a value and its hidden weight columns.
     pub(super) fn weighted(
         &mut self,
         value: ColumnRef,

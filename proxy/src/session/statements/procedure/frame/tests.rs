@@ -1,4 +1,4 @@
-//! Who handles a condition, and how values are written.
+//! Tests of condition handler selection and of values as SQL literals.
 
 use super::*;
 use shardline_router::{lexer::SqlMode, procedure};

@@ -1,4 +1,4 @@
-//! Values of variables as SQL, and which of them have a type already.
+//! Procedure variable values as SQL literals, and checks for values that need no conversion.
 
 use shardline_backend::state::{LiteralError, SqlLiteral, user_variable_literal};
 use shardline_router::procedure::{Charset, Kind, Plain};
@@ -11,9 +11,9 @@ use shardline_wire::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Value {
     bare: String,
-    /// Where the bare one has another type.
+    /// A typed literal, if the bare one would have a different type.
     typed: Option<String>,
-    /// A signed integer, or NULL as None inside.
+    /// `Some` if the value is a signed integer or NULL (`Some(None)`).
     integer: Option<Option<i64>>,
 }
 
@@ -22,10 +22,10 @@ impl Value {
         Value { bare: "NULL".into(), typed: None, integer: Some(None) }
     }
 
-    /// A value of a text row, in UTF-8 unless it is binary; a text may have a collation of its own.
+    /// Converts a text-protocol value, in UTF-8 unless binary. `collation` applies to strings.
     ///
     /// # Errors
-    /// It is none of the column's type.
+    /// The value is invalid for the column's type.
     pub(crate) fn of(
         column: &ColumnDefinition,
         value: Option<&[u8]>,
@@ -53,7 +53,7 @@ impl Value {
             }
         };
         let plain = text.bytes().all(|byte| byte.is_ascii_digit() || b"-:. ".contains(&byte));
-        // What is no moment has no literal of its type.
+        // Dates with a zero month or day have no typed literal.
         let typed = (plain && !text.contains("-00")).then(|| format!("{word}'{text}'"));
         Ok(Value { bare: format!("'{text}'"), typed, integer: None })
     }
@@ -70,7 +70,7 @@ impl Value {
         self.integer
     }
 
-    /// As what a user variable keeps.
+    /// Returns the value as a literal for a user variable.
     pub(crate) fn literal(&self) -> SqlLiteral {
         SqlLiteral::recorded(self.typed())
     }
@@ -81,7 +81,7 @@ fn is_integer(column: &ColumnDefinition) -> bool {
     column.kind.layout().is_some_and(|layout| integers.contains(&layout))
 }
 
-/// Whether a value is of a type as it is.
+/// Whether a value already has the type `kind` and needs no conversion.
 pub(crate) fn is_of(kind: &Kind, column: &ColumnDefinition, value: Option<&[u8]>) -> bool {
     let Kind::Declared { plain, charset, .. } = kind else { return true };
     let Some(value) = value else { return true };
@@ -105,7 +105,7 @@ pub(crate) fn is_of(kind: &Kind, column: &ColumnDefinition, value: Option<&[u8]>
             let is_text = column.kind.layout() == Some(Layout::Bytes)
                 && column.charset != shardline_wire::column::BINARY_CHARSET
                 && !matches!(column.kind, ColumnType::Decimal | ColumnType::NewDecimal);
-            // The variable's own character set may lack others.
+            // The variable's character set may lack non-ASCII characters.
             let safe = text.is_ascii() && *charset != Charset::None;
             is_text && safe && text.len() <= most
         }
