@@ -1,5 +1,5 @@
-// Debian's Chromium, and what every page must keep to: no errors in its console, no request to elsewhere, no
-// serious fault that axe finds.
+// Launches Chromium and provides the checks that every page must pass: no console errors, no
+// requests to other origins and no serious axe accessibility violations.
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { chromium } from "playwright-core";
@@ -12,7 +12,7 @@ export async function launch() {
   return chromium.launch({ executablePath: process.env.SHARDLINE_CHROMIUM ?? "/usr/bin/chromium", args: WORDS, headless: true });
 }
 
-/** A page that remembers what it did wrong, in `faults`. */
+/** Opens a page that records console errors and cross-origin requests in `faults`. */
 export async function open_page(browser, origin, options = {}) {
   const context = await browser.newContext({ viewport: { width: 1360, height: 900 }, locale: "en-GB", colorScheme: "light", ...options });
   const page = await context.newPage();
@@ -33,7 +33,7 @@ function watch(page, origin, faults) {
   });
 }
 
-/** What axe finds that is serious or worse, in words. */
+/** Returns a description of each serious or critical axe violation. */
 export async function axe(page) {
   await page.evaluate(AXE);
   const found = await page.evaluate(async () => (await window.axe.run(document, { resultTypes: ["violations"] })).violations
@@ -42,7 +42,7 @@ export async function axe(page) {
   return found;
 }
 
-/** Goes to a page of the console and waits until its data is there. */
+/** Goes to a page of the console and waits until its data has loaded. */
 export async function visit(page, path) {
   await page.evaluate((hash) => { location.hash = hash; }, `#/${path}`);
   await page.locator("main h1").waitFor();

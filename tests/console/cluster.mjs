@@ -1,4 +1,4 @@
-// A cluster of the demo under load, of this checkout's binary, in a folder and on ports of its own.
+// Starts a demo cluster under load from this checkout's binary, in its own directory and ports.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { cp, mkdtemp, readFile, readdir, rename, rm, writeFile } from "node:fs/promises";
@@ -11,10 +11,10 @@ const READY_MAX_MS = 180_000;
 const STOP_MAX_MS = 30_000;
 const OUTPUT_MAX = 64 * 1024;
 
-/** Starts it; `url` logs in, `command` runs one of its commands, `stop` ends it and removes its folder. */
+/** Starts a cluster. `url` logs in, `command` runs a CLI command, `stop` stops and deletes it. */
 export async function start({ demo = true } = {}) {
   const folder = await mkdtemp(join(tmpdir(), "shardline-console-"));
-  // It chooses its ports itself, and holds them against every other cluster.
+  // `up` picks free ports and reserves them, so concurrent clusters do not collide.
   const words = ["up", ...(demo ? ["--demo", "--load"] : []), "--dir", join(folder, "c")];
   const child = spawn(BINARY, words, { stdio: ["ignore", "pipe", "pipe"] });
   let output = "";
@@ -51,7 +51,7 @@ export async function start({ demo = true } = {}) {
     const [code] = await once(child, "exit");
     if (code !== 0) throw new Error(`${words.join(" ")}: ${told}`);
   };
-  /** Kills a server, which cannot be started again until what this gives is called. */
+  /** Kills a server and prevents its restart until the returned function is called. */
   const lose = async (name) => {
     const data = join(folder, "c", "shards", name, "data");
     const numbers = (await readdir("/proc")).filter((one) => /^\d+$/.test(one));
@@ -65,7 +65,7 @@ export async function start({ demo = true } = {}) {
   return { origin, sql_port, command, lose, url: link ? link[0] : `${origin}/`, has_login: link !== null, stop };
 }
 
-/** Runs a statement by the client that everybody has; the answer's lines. */
+/** Runs a statement with the mariadb client. `done` resolves to its exit code and output. */
 export function sql(port, statement, database = "bank") {
   const child = spawn("mariadb", ["--no-defaults", "-h", "127.0.0.1", "-P", `${port}`, "-u", "root", "-N", "-B", database, "-e", statement]);
   let [answer, trouble] = ["", ""];

@@ -1,4 +1,4 @@
-// The console in a real browser, against a real cluster under load: what an operator does on a working day.
+// Browser tests of everyday operator tasks, run against a real cluster under load.
 import assert from "node:assert/strict";
 import { mkdirSync } from "node:fs";
 import { after, before, test } from "node:test";
@@ -22,7 +22,7 @@ after(async () => {
   await cluster?.stop();
 });
 
-/** Everything that was wrong since the last look. */
+/** Asserts that the page recorded no errors since the previous call. */
 function no_faults() {
   assert.deepEqual(tab.faults.splice(0), []);
 }
@@ -31,7 +31,7 @@ const button = (name) => tab.page.getByRole("button", { name, exact: true });
 const drawer = () => tab.page.locator("dialog[open]");
 const phase = () => tab.page.locator(".title-line .badge").innerText();
 
-test("the link logs in, and the word in it is gone from the address", async () => {
+test("the login link logs in, and its token is removed from the URL", async () => {
   await tab.page.goto(cluster.url);
   await tab.page.locator(".health .sentence").waitFor();
   assert.equal(await tab.page.locator(".health .sentence").innerText(), "All 3 shards are healthy.");
@@ -39,7 +39,7 @@ test("the link logs in, and the word in it is gone from the address", async () =
   no_faults();
 });
 
-test("the overview shows the load, as lines and as a table", async () => {
+test("the overview shows the load, as a chart and as a table", async () => {
   const statements = tab.page.locator(".figure-value").first();
   await tab.page.waitForFunction(() => Number.parseFloat(document.querySelector(".figure-value")?.textContent ?? "0") > 1);
   assert.match(await statements.innerText(), /^[\d.,]+\s*\/s$/);
@@ -54,19 +54,19 @@ test("the overview shows the load, as lines and as a table", async () => {
 
 test("a shard is added from the browser", async () => {
   await visit(tab.page, "topology");
-  await button("Add a shard").click();
-  assert.equal(await drawer().getByLabel("Name of the shard").inputValue(), "s4");
+  await button("Add shard").click();
+  assert.equal(await drawer().getByLabel("Shard name").inputValue(), "s4");
   assert.ok((await drawer().innerText()).includes("shardline shard add s4 --local"));
   await drawer().getByRole("button", { name: "Add s4" }).click();
-  await drawer().getByText("s4 is there").waitFor({ timeout: JOB_MAX_MS });
-  await drawer().getByRole("button", { name: "Rebalance onto it" }).click();
+  await drawer().getByText("Shard s4 added").waitFor({ timeout: JOB_MAX_MS });
+  await drawer().getByRole("button", { name: "Rebalance now" }).click();
   await tab.page.getByRole("heading", { name: "Rebalance", exact: true }).waitFor();
   no_faults();
 });
 
 test("a rebalance is planned, started, watched and finished in the browser", async () => {
   await visit(tab.page, "rebalance");
-  await button("Make the plan").click();
+  await button("Generate plan").click();
   const plan = tab.page.getByRole("region", { name: "Plan" });
   await plan.locator("tbody tr").first().waitFor();
   assert.ok((await plan.innerText()).includes("s4"), "the plan moves data to the new shard");
@@ -75,7 +75,7 @@ test("a rebalance is planned, started, watched and finished in the browser", asy
   await tab.page.screenshot({ path: `${SHOTS}/job-running.png`, fullPage: true });
   await tab.page.locator(".title-line .badge", { hasText: "Watching" }).waitFor({ timeout: JOB_MAX_MS });
   await button("Finish").click();
-  assert.ok((await drawer().innerText()).includes("From then on nothing goes back."));
+  assert.ok((await drawer().innerText()).includes("The job can no longer be rolled back."));
   assert.ok((await drawer().innerText()).includes("CALL shardline.job('finish'"));
   await drawer().getByRole("button", { name: "Finish", exact: true }).click();
   await tab.page.locator(".title-line .badge", { hasText: "Finished" }).waitFor({ timeout: JOB_MAX_MS });
@@ -87,7 +87,7 @@ test("a rebalance is planned, started, watched and finished in the browser", asy
   no_faults();
 });
 
-test("language and theme are switched and kept", async () => {
+test("language and theme are switched and persisted", async () => {
   await visit(tab.page, "overview");
   await tab.page.getByRole("button", { name: "中文" }).click();
   await tab.page.getByRole("heading", { name: "概览" }).waitFor();
@@ -103,10 +103,10 @@ test("language and theme are switched and kept", async () => {
   no_faults();
 });
 
-test("the keyboard reaches and closes what the mouse does", async () => {
+test("a drawer opens and closes from the keyboard", async () => {
   await visit(tab.page, "topology");
   await tab.page.keyboard.press("Tab");
-  const open = button("As command");
+  const open = button("Show commands");
   await open.focus();
   await tab.page.keyboard.press("Enter");
   await drawer().waitFor();
@@ -117,23 +117,23 @@ test("the keyboard reaches and closes what the mouse does", async () => {
   no_faults();
 });
 
-test("a viewer logs in by password, and may only look", async () => {
+test("a viewer logs in by password, and has read-only access", async () => {
   const password = "correct horse battery";
   await visit(tab.page, "users");
-  await button("Add a user").first().click();
-  await drawer().getByLabel("User", { exact: true }).fill("anna");
+  await button("Add user").first().click();
+  await drawer().getByLabel("Username", { exact: true }).fill("anna");
   await drawer().getByLabel("Password", { exact: true }).fill(password);
-  await drawer().getByRole("button", { name: "Add a user" }).click();
+  await drawer().getByRole("button", { name: "Add user" }).click();
   await tab.page.getByRole("row", { name: /anna/ }).waitFor();
   const other = await open_page(browser, cluster.origin);
   await other.page.goto(`${cluster.origin}/#/topology`);
-  await other.page.getByLabel("User", { exact: true }).fill("anna");
+  await other.page.getByLabel("Username", { exact: true }).fill("anna");
   await other.page.getByLabel("Password", { exact: true }).fill(password);
   await other.page.keyboard.press("Enter");
-  const add = other.page.getByRole("button", { name: "Add a shard", exact: true });
+  const add = other.page.getByRole("button", { name: "Add shard", exact: true });
   await add.waitFor();
   assert.equal(await add.getAttribute("aria-disabled"), "true");
-  assert.match(await add.getAttribute("title"), /may not change the cluster/);
+  assert.match(await add.getAttribute("title"), /cannot change the cluster/);
   await other.page.getByRole("button", { name: "Log out" }).click();
   await other.page.getByRole("heading", { name: "Log in to the console" }).waitFor();
   assert.deepEqual(await axe(other.page), []);
@@ -143,39 +143,39 @@ test("a viewer logs in by password, and may only look", async () => {
   no_faults();
 });
 
-test("an inspection finds what is wrong, and its report is saved", async () => {
+test("an inspection reports findings, and its report is downloaded", async () => {
   await visit(tab.page, "inspection");
-  await button("Inspect now").first().click();
+  await button("Run inspection").first().click();
   const findings = tab.page.getByRole("region", { name: "Findings" });
-  await findings.getByRole("row", { name: /A shard has no replica.* s1/s }).waitFor({ timeout: JOB_MAX_MS });
+  await findings.getByRole("row", { name: /Shard has no replica.* s1/s }).waitFor({ timeout: JOB_MAX_MS });
   assert.ok((await findings.innerText()).includes("shardline shard add-replica s1 --local"));
   const saved = tab.page.waitForEvent("download");
-  await button("Save as a file").click();
+  await button("Download report").click();
   assert.match((await saved).suggestedFilename(), /^inspection-\d+\.html$/);
   no_faults();
 });
 
-test("a table shows where its load is, as a map and as a table", async () => {
+test("a table shows its load per key range, as a heatmap and as a table", async () => {
   await visit(tab.page, "databases/bank/account");
-  const card = tab.page.locator(".card", { has: tab.page.getByRole("heading", { name: "Load by key" }) });
-  await card.getByText(/The hottest part is slots \d+ to \d+ on s\d/).first().waitFor();
-  await card.getByRole("button", { name: "Load by key as a table" }).click();
+  const card = tab.page.locator(".card", { has: tab.page.getByRole("heading", { name: "Key heatmap" }) });
+  await card.getByText(/Hottest range: slots \d+ to \d+ on s\d/).first().waitFor();
+  await card.getByRole("button", { name: "Key heatmap as a table" }).click();
   await card.getByRole("row", { name: /slots 0 to 511/ }).waitFor();
   no_faults();
 });
 
-test("the cluster inspects itself from a click on", async () => {
+test("a nightly inspection is scheduled", async () => {
   await visit(tab.page, "inspection");
-  await button("Inspect every night").click();
-  await drawer().getByRole("button", { name: "Inspect every night" }).click();
-  await tab.page.getByText(/Every 24 h; the next one at/).waitFor();
+  await button("Schedule nightly inspection").click();
+  await drawer().getByRole("button", { name: "Schedule nightly inspection" }).click();
+  await tab.page.getByText(/Runs every 24 h\. Next run:/).waitFor();
   no_faults();
 });
 
-test("a rule of alarms is switched off and on again", async () => {
+test("an alarm rule is disabled and enabled again", async () => {
   await visit(tab.page, "alarms");
   const rule = tab.page.getByRole("row", { name: /job_failed/ });
-  for (const [now, then] of [["Switch off", "Switch on"], ["Switch on", "Switch off"]]) {
+  for (const [now, then] of [["Disable", "Enable"], ["Enable", "Disable"]]) {
     await rule.getByRole("button", { name: now }).click();
     assert.ok((await drawer().innerText()).includes("shardline alarm rule set job_failed --enabled"));
     await drawer().getByRole("button", { name: now }).click();
@@ -184,47 +184,47 @@ test("a rule of alarms is switched off and on again", async () => {
   no_faults();
 });
 
-test("the audit log knows who did what, and its chain is whole", async () => {
+test("the audit log records changes, and its hash chain is intact", async () => {
   await visit(tab.page, "audit");
-  await tab.page.getByText(/The chain of [\d,]+ entries is intact/).waitFor();
+  await tab.page.getByText(/The hash chain of [\d,]+ entries is intact/).waitFor();
   await tab.page.getByRole("row", { name: /addShard s4/ }).first().waitFor();
   await tab.page.getByRole("row", { name: /addUser anna/ }).first().waitFor();
   assert.ok(!(await tab.page.locator("main").innerText()).includes("correct horse"));
   no_faults();
 });
 
-test("a replica becomes the primary at a click, and the journal has it", async () => {
+test("a replica is promoted to primary, and the journal records it", async () => {
   await cluster.command("shard", "add-replica", "s1", "--local");
   await visit(tab.page, "topology/s1");
-  const make = tab.page.getByRole("button", { name: "Make primary", exact: true });
+  const make = tab.page.getByRole("button", { name: "Promote to primary", exact: true });
   await make.waitFor({ timeout: JOB_MAX_MS });
   const primary = tab.page.locator(".facts dd").first();
   const before = await primary.innerText();
   await make.click();
   assert.ok((await drawer().innerText()).includes("shardline shard switchover s1 --to 127.0.0.1:"));
-  await drawer().getByRole("button", { name: "Make primary", exact: true }).click();
+  await drawer().getByRole("button", { name: "Promote to primary", exact: true }).click();
   await tab.page.waitForFunction((old) => document.querySelector(".facts dd")?.textContent !== old, before, { timeout: JOB_MAX_MS });
-  const journal = tab.page.locator(".card", { has: tab.page.getByRole("heading", { name: "Self-healing" }) });
-  await journal.locator(".badge", { hasText: "Done" }).first().waitFor();
+  const journal = tab.page.locator(".card", { has: tab.page.getByRole("heading", { name: "Failover" }) });
+  await journal.locator(".badge", { hasText: /^Executed$/ }).first().waitFor();
   await tab.page.screenshot({ path: `${SHOTS}/switchover.png`, fullPage: true });
   no_faults();
 });
 
-test("an alarm that a lost replica raises is taken over", async () => {
+test("the alarm for a lost replica is acknowledged", async () => {
   // The switchover has left the first server as the replica.
   const bring_back = await cluster.lose("s1");
   await visit(tab.page, "alarms");
-  const alarm = tab.page.getByRole("row", { name: /A server does not answer.* s1 127/s });
+  const alarm = tab.page.getByRole("row", { name: /Server unreachable.* s1 127/s });
   await alarm.waitFor({ timeout: JOB_MAX_MS });
-  await alarm.getByRole("button", { name: "Take over" }).click();
-  await drawer().getByRole("button", { name: "Take over" }).click();
-  await tab.page.getByRole("row", { name: /A server does not answer.* local/s }).waitFor();
+  await alarm.getByRole("button", { name: "Acknowledge" }).click();
+  await drawer().getByRole("button", { name: "Acknowledge" }).click();
+  await tab.page.getByRole("row", { name: /Server unreachable.* local/s }).waitFor();
   await bring_back();
   await alarm.waitFor({ state: "detached", timeout: 2 * JOB_MAX_MS });
   no_faults();
 });
 
-test("the configuration is changed after a look at the difference, and brought back", async () => {
+test("the configuration is previewed, applied and rolled back", async () => {
   await visit(tab.page, "config");
   const file = tab.page.getByLabel("cluster.yaml", { exact: true });
   const apply = async (seen) => {
@@ -237,13 +237,13 @@ test("the configuration is changed after a look at the difference, and brought b
   assert.ok(!/^limits:/m.test(before), before);
   for (const limit of [900, 901]) {
     await file.fill(`${before}\nlimits: {sessions_max: ${limit}}\n`);
-    await button("Show what would be done").click();
+    await button("Preview changes").click();
     await apply(`${limit}`);
     await tab.page.waitForFunction((text) => document.querySelector(".editor textarea")?.value.includes(text), `sessions_max: ${limit}`);
   }
   const versions = tab.page.locator(".card", { has: tab.page.getByRole("heading", { name: "History" }) });
-  // What the supervisor has changed meanwhile is there too.
-  await versions.getByRole("row", { name: "applied" }).nth(1).getByRole("button", { name: "Go back" }).click();
+  // The history also lists the supervisor's changes, so select only applied versions.
+  await versions.getByRole("row", { name: "applied" }).nth(1).getByRole("button", { name: "Roll back" }).click();
   await apply("900");
   await tab.page.waitForFunction(() => document.querySelector(".editor textarea")?.value.includes("sessions_max: 900"));
   no_faults();

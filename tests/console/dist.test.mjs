@@ -1,4 +1,4 @@
-// The files in the binary are those that the sources give: they are built again and compared.
+// Checks that the committed console/web/dist matches a fresh build of the sources.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs";
@@ -28,6 +28,6 @@ test("console/web/dist is the build of console/web/src (else: make console)", ()
   }
 });
 
-test("the build is small, complete and needs nothing from elsewhere", () => {
+test("the build is small, complete and needs no external resources", () => {
   execFileSync("node", ["build/check.mjs"], { cwd: WEB, stdio: "pipe" });
 });

@@ -1,4 +1,4 @@
-// What a server tells of statements and sessions, in a real browser: a slow statement is found, a session ended.
+// Browser tests of the Databases, SQL and Sessions pages.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { launch, open_page, visit } from "./browser.mjs";
@@ -24,7 +24,7 @@ function no_faults() {
   assert.deepEqual(tab.faults.splice(0), []);
 }
 
-test("databases show where their rows are", async () => {
+test("the Databases page shows the row distribution", async () => {
   await visit(tab.page, "databases");
   const account = tab.page.getByRole("row", { name: /account sharded hash\(customer_id\)/ });
   await account.waitFor();
@@ -35,7 +35,7 @@ test("databases show where their rows are", async () => {
   no_faults();
 });
 
-test("the statements of the load are there by weight", async () => {
+test("Top SQL lists the workload's statements", async () => {
   await visit(tab.page, "sql");
   const row = tab.page.getByRole("row", { name: /UPDATE account SET balance/ });
   await row.waitFor();
@@ -43,7 +43,7 @@ test("the statements of the load are there by weight", async () => {
   no_faults();
 });
 
-test("a slow statement is found while it is new, with its time on the shards", async () => {
+test("a slow query appears live, with its time per shard", async () => {
   await visit(tab.page, "sql/slow");
   const slow = sql(cluster.sql_port, "SELECT SLEEP(1.2) FROM account WHERE customer_id = 42 LIMIT 1");
   const row = tab.page.getByRole("row", { name: /SELECT SLEEP/ }).first();
@@ -52,16 +52,16 @@ test("a slow statement is found while it is new, with its time on the shards", a
   assert.match(await row.innerText(), /s[123] 1\.\d+ s/);
   assert.equal((await slow.done).code, 0);
 
-  // The server's own plan of it, with its values.
+  // The shard's execution plan is for the statement with its literal values.
   await row.getByRole("button", { name: "Plan" }).click();
-  const plan = tab.page.getByRole("table", { name: /Plan of the server of s[123]/ });
+  const plan = tab.page.getByRole("table", { name: /Execution plan on s[123]/ });
   await plan.waitFor();
   assert.match(await plan.innerText(), /account/);
   assert.match(await tab.page.locator("pre.diff").last().innerText(), /customer_id = 42/);
   no_faults();
 });
 
-test("where a statement goes is explained without running it", async () => {
+test("a statement is explained without being executed", async () => {
   await visit(tab.page, "sql/explain");
   await tab.page.getByLabel("Database", { exact: true }).fill("bank");
   await tab.page.getByLabel("Statement", { exact: true }).fill("DELETE FROM account WHERE customer_id = 42");
@@ -73,17 +73,17 @@ test("where a statement goes is explained without running it", async () => {
   no_faults();
 });
 
-test("a session is ended from the browser, after a look at what that does", async () => {
+test("a session is killed from the browser after a confirmation", async () => {
   const victim = sql(cluster.sql_port, "SELECT SLEEP(60) FROM account WHERE customer_id = 42 LIMIT 1");
   await visit(tab.page, "sessions");
   const row = tab.page.getByRole("row", { name: /SELECT SLEEP/ });
-  await row.getByRole("button", { name: "Kill" }).click();
+  await row.getByRole("button", { name: "Kill session" }).click();
   const drawer = tab.page.locator("dialog[open]");
-  assert.match(await drawer.innerText(), /Its open transaction is rolled back/);
+  assert.match(await drawer.innerText(), /Any open transaction is rolled back/);
   assert.match(await drawer.innerText(), /KILL \d+/);
-  await drawer.getByRole("button", { name: "Kill" }).click();
+  await drawer.getByRole("button", { name: "Kill session" }).click();
   const end = await victim.done;
-  assert.notEqual(end.code, 0, "the client was told");
+  assert.notEqual(end.code, 0, "the client received an error");
   await row.waitFor({ state: "detached" });
   no_faults();
 });

@@ -1,4 +1,4 @@
-// The frame around the pages, and which page is shown where.
+// The application shell: navigation, top bar and page routing.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { abandon_reads, may, post, session } from "./api/client";
@@ -38,7 +38,7 @@ import { Toasts } from "./ui/toasts";
 
 interface Entry { page: string; label: Key; icon: IconName; there: () => boolean; also?: string[]; draw: (rest: string[]) => JSX.Element }
 
-/** What a page needs of the server, and how it is drawn. One that the server has nothing for is left out. */
+/** Navigation entries and their pages. An entry is hidden when `there` returns false. */
 const GROUPS: { title?: Key; entries: Entry[] }[] = [
   { entries: [
     { page: "overview", label: "nav.overview", icon: "overview", there: () => true, draw: () => <Overview /> },
@@ -142,7 +142,7 @@ function Top({ menu, open }: { menu: () => void; open: boolean }): JSX.Element {
   const colour = environment ? `env-${ENVIRONMENTS.includes(environment) ? environment : "other"}` : "";
   const log_out = async (): Promise<void> => {
     const done = post("/logout").catch(() => {});
-    // Nothing is asked for any more that would be refused.
+    // Stop all requests now; they would fail with 401 after the logout.
     session.set(undefined);
     stop_following();
     abandon_reads();

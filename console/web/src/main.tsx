@@ -1,4 +1,4 @@
-// The beginning: styles, who is here, the frame.
+// Entry point: loads the styles and the login session, then renders the application.
 import { render } from "preact";
 import "./style/index.css";
 import { App } from "./app";

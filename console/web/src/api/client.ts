@@ -1,24 +1,24 @@
-// Requests to the API of the server that this page came from.
+// HTTP client for the API of the server that served this page.
 import type { Session } from "./types";
 import { Store } from "../state/store";
 
-/** Undefined until it is known; null when nobody is logged in. */
+/** The login session: undefined while it loads, null when logged out. */
 export const session = new Store<Session | null | undefined>(undefined);
 
-/** What the server refuses, and why. Status 0: it does not answer. */
+/** An API error response. Status 0 means that no response was received. */
 export class ApiError extends Error {
   constructor(readonly status: number, readonly code: string, message: string, readonly hint: string | null) {
     super(message);
   }
 }
 
-/** JSON as it is to be sent. Numbers of 64 bits would lose their last digits in a number of JavaScript. */
+/** Pre-serialized JSON, sent verbatim. JavaScript numbers would round 64-bit integers. */
 export class Raw {
   constructor(readonly text: string) {}
 }
 
 const ANSWER_MAX_MS = 30_000;
-/** A shard that joins gets copies of broadcast tables first. */
+/** Timeout for POST requests. Adding a shard copies all broadcast tables, which can take hours. */
 const LONG_ANSWER_MAX_MS = 6 * 3_600_000;
 
 async function refusal(response: Response): Promise<ApiError> {
@@ -32,7 +32,7 @@ async function refusal(response: Response): Promise<ApiError> {
 
 let reads = new AbortController();
 
-/** What is being read is of no use any more. */
+/** Aborts all in-flight GET requests. */
 export function abandon_reads(): void {
   reads.abort();
   reads = new AbortController();
@@ -65,12 +65,12 @@ export async function get<T>(path: string): Promise<T> {
   return (await exchange("GET", `/api/v1${path}`, undefined, undefined, ANSWER_MAX_MS)).json() as Promise<T>;
 }
 
-/** A change. `key` makes a repetition harmless. */
+/** Sends a POST request. `key` is an idempotency key that makes retries safe. */
 export async function post<T>(path: string, body?: unknown, key?: string): Promise<T> {
   return (await exchange("POST", `/api/v1${path}`, body, key, LONG_ANSWER_MAX_MS)).json() as Promise<T>;
 }
 
-/** The same, with the answer's own text, to be sent back as it is. */
+/** Sends a POST request and also returns the raw response body, so it can be resent unchanged. */
 export async function post_with_text<T>(path: string, body: unknown): Promise<{ value: T; text: string }> {
   const answer = await (await exchange("POST", `/api/v1${path}`, body, undefined, LONG_ANSWER_MAX_MS)).text();
   return { value: JSON.parse(answer) as T, text: answer };
@@ -80,13 +80,13 @@ export async function text(path: string): Promise<string> {
   return (await exchange("GET", path, undefined, undefined, ANSWER_MAX_MS)).text();
 }
 
-/** A new key for one change. */
+/** Generates a random idempotency key. */
 export function fresh_key(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
-/** Whether who is logged in may do what needs this scope. */
+/** Returns whether the logged-in user has `scope`. */
 export function may(scope: string): boolean {
   const who = session.get();
   return !!who && (who.open === true || who.scopes.includes(scope));

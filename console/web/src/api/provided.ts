@@ -1,10 +1,10 @@
-// Which parts of the API this server has: by its own description, /openapi.json. A page whose part is
-// missing is not in the navigation.
+// Discovers the server's API paths from /openapi.json. Pages whose endpoints are missing are
+// hidden from the navigation.
 import { Store } from "../state/store";
 import { get, post, session } from "./client";
 import type { Session } from "./types";
 
-/** What every server has had that serves this console at all. */
+/** Paths assumed to exist when /openapi.json is unavailable. */
 const ALWAYS = ["/shards", "/jobs", "/rebalances"];
 
 export const provided = new Store<ReadonlySet<string>>(new Set(ALWAYS));
@@ -15,7 +15,7 @@ export function has(path: string): boolean {
 
 interface Description { paths?: Record<string, unknown> }
 
-/** Asks what there is and who is here. */
+/** Loads the available API paths and the login session. */
 export async function begin(): Promise<void> {
   let paths = ALWAYS;
   const response = await fetch("/openapi.json", { credentials: "same-origin" });
@@ -25,7 +25,7 @@ export async function begin(): Promise<void> {
   }
   provided.set(new Set(paths));
   if (!has("/session")) {
-    // A server without users: whoever reaches it may do everything.
+    // The server has no authentication, so every client has full access.
     session.set({ user: "local", role: "admin", scopes: [], csrf: "", via: "open", open: true });
     return;
   }
@@ -38,7 +38,7 @@ export async function begin(): Promise<void> {
   }
 }
 
-/** A link of `shardline up` holds a word that logs in once. */
+/** Logs in with the one-time token in a link printed by `shardline up`, if the URL has one. */
 async function log_in_by_link(): Promise<void> {
   const link = new URLSearchParams(location.search).get("login");
   if (!link) return;
@@ -46,6 +46,6 @@ async function log_in_by_link(): Promise<void> {
   try {
     session.set(await post<Session>("/login", { link }));
   } catch {
-    // The login page says what to do.
+    // The link is invalid or expired; fall back to the login page.
   }
 }

@@ -1,4 +1,4 @@
-// What the API answers, as the console uses it. Names are the API's own.
+// The API response types that the console uses. Field names match the API's JSON.
 
 export interface Listing<T> { kind: string; items: T[]; missing?: string[] }
 export interface Session { user: string; role: string; scopes: string[]; csrf: string; via: string; open?: boolean }
@@ -40,11 +40,11 @@ export interface Proxy {
   id: number; incarnation: number; address: string; version: string; state: string; acknowledged_epoch: number | null;
   renewed_ms_ago: number | null; here: boolean; sessions: number | null;
 }
-/** A line of the supervisor's journal. */
+/** An entry in the supervisor's journal. */
 export interface Note { number: number; unix_s: number; shard: string; kind: string; text: string }
 export interface Failover { policy: string }
 export interface Switched { shard: string; from: string; to: string; pause_ms: number }
-/** A zone; without a name those that are in none. */
+/** A zone and its members. A null name groups the members that have no zone. */
 export interface Zone { name: string | null; primaries: string[]; replicas: string[]; proxies: string[]; meta_nodes: string[] }
 export interface ZoneSwitched { switched: Switched[]; left: { shard: string; reason: string }[] }
 export interface MetaNode { id: number; address: string; role: string; matched_index: number | null; last_index: number | null }
@@ -54,7 +54,7 @@ export interface Table {
   database: string; name: string; kind: string; method: string | null; shard_key: string[]; clause: string | null; group: number | null;
   colocated_with: string[]; shards: TablePart[]; rows: number | null; bytes: number | null; skew: number | null; moving: boolean;
 }
-/** Statements a second by parts of a table's keys, step by step. */
+/** Statements per second on one key range of a table, with one value per time step. */
 export interface HeatPart { what: string; shards: string[]; per_s: number[] }
 export interface Heat { tables: string[]; from_unix_s: number; step_s: number; parts: HeatPart[]; everywhere: number[]; missing: string[] }
 export interface KeyCandidate { column: string; clause: string; on_one_shard: number; values: number | null; rows: number | null; few_values: boolean; problem: string | null }

@@ -1,4 +1,4 @@
-// The wizard that adds a shard: which server, what will happen, and then the rebalance onto it.
+// The "Add shard" wizard: selects a server, shows the impact, then offers a rebalance.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, fresh_key, post } from "../api/client";
@@ -10,7 +10,7 @@ import { CommandList, Drawer, type Commands } from "../ui/drawer";
 
 type Where = "local" | "server";
 
-/** The next free name of the form that the others have. */
+/** Returns the default name for a new shard: `s<N>`, one above the highest N in use. */
 export function next_name(shards: readonly Shard[]): string {
   const numbers = shards.map((shard) => /^s(\d+)$/.exec(shard.name)?.[1]).map(Number).filter(Number.isFinite);
   return `s${Math.max(0, ...numbers) + 1}`;

@@ -1,4 +1,4 @@
-// What somebody must know of now: alarms, who looks after them, who is told.
+// The Alarms page: alarms, silences, rules and receivers.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";

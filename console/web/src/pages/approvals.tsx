@@ -1,4 +1,4 @@
-// Changes that wait for a second person, where the cluster wants two.
+// The Approvals page: two-person approval requests and the approval policy.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post, session } from "../api/client";

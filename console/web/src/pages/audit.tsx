@@ -1,4 +1,4 @@
-// Who changed what, in a chain that shows when a line was altered.
+// The Audit log page: log entries and the result of verifying their hash chain.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { has } from "../api/provided";

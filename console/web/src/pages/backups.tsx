@@ -1,4 +1,4 @@
-// Backups: how old the newest is, what each holds, whether it was checked; one can be taken, checked and removed here.
+// The Backups page: backups and their verification, schedules, and point-in-time recovery.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
@@ -42,7 +42,7 @@ function remove(id: string): Change {
   };
 }
 
-/** The usual schedule: a nightly backup, of which a week stays. */
+/** Creates the default schedule: a nightly backup, keeping the last 7. */
 function nightly(): Change {
   const body = { name: "daily", every_h: 24, at_minute: 120, keep: 7 };
   return {
@@ -60,7 +60,7 @@ function end(name: string): Change {
   };
 }
 
-/** The usual archive: a week of moments. */
+/** Enables archiving with the defaults: a daily dump and 7 days of retention. */
 function keep_archive(): Change {
   const body = { dump_every_h: 24, keep_days: 7 };
   return {
@@ -78,12 +78,12 @@ function end_archive(): Change {
   };
 }
 
-/** A moment as commands take it. */
+/** Formats a Unix time as the CLI expects it: `YYYY-MM-DD HH:MM:SS` in UTC. */
 function utc(unix_s: number): string {
   return new Date(unix_s * 1_000).toISOString().slice(0, 19).replace("T", " ");
 }
 
-/** Which moments can be brought back, and by which command. */
+/** Shows the point-in-time recovery window and the command that creates a backup from it. */
 function Archive({ ask, blocked }: { ask: (change: Change) => void; blocked: string | undefined }): JSX.Element | null {
   const archive = useResource<BackupArchive>("/backup-archive", EVERY_MS).data;
   if (!archive) return null;
@@ -161,7 +161,7 @@ export function Backups(): JSX.Element {
   );
 }
 
-/** Its state, how far it is while it runs, and why it failed. */
+/** Shows a backup's state, with its progress while running or its error if it failed. */
 function Now({ backup }: { backup: Backup }): JSX.Element {
   const { state, progress, error } = backup;
   const share = progress && progress.rows_expected > 0 ? progress.rows / progress.rows_expected : 0;

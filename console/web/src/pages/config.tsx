@@ -1,4 +1,4 @@
-// The configuration of the cluster as one file: as the catalog has it, changed here, planned, applied, and brought back.
+// The Configuration page: edits, previews, applies and rolls back cluster.yaml.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
@@ -12,7 +12,7 @@ import { Page } from "../ui/page";
 import { History } from "./config_history";
 import { PlanCard, Steps } from "./config_plan";
 
-/** What was asked for, and what would be done for it. */
+/** A configuration request and the plan that the server returned for it. */
 interface Planned { request: ConfigRequest; plan: ConfigPlan }
 
 export function ConfigPage(): JSX.Element {
@@ -56,7 +56,7 @@ export function ConfigPage(): JSX.Element {
   );
 }
 
-/** A text with the numbers of its lines: what is wrong with it is told by line. */
+/** A text editor with line numbers, because validation errors refer to lines. */
 function Editor({ text, change }: { text: string; change: (text: string) => void }): JSX.Element {
   const lines = text.split("\n").length;
   return (

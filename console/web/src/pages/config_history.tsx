@@ -1,4 +1,4 @@
-// Versions of the configuration, each with a way back.
+// The configuration's version history, with rollback to any version.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { ConfigVersion, Listing } from "../api/types";

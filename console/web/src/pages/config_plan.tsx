@@ -1,4 +1,4 @@
-// What would be done for a configuration, as a coloured difference, and the way to do it.
+// Shows a configuration plan as a coloured diff and applies it.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { ApiError, fresh_key, post } from "../api/client";
@@ -55,13 +55,13 @@ export function PlanCard({ request, plan, blocked, done }: PlanProps): JSX.Eleme
   );
 }
 
-/** A step in a line. */
+/** Formats a plan step as one line of text. */
 function line(step: ConfigStep): string {
   const texts = [step.before, step.after].filter((text) => text !== null && text !== "").join(" → ");
   return `${step.sign} ${known("config_kind", step.kind)} ${step.name}${texts === "" ? "" : `: ${texts}`}`;
 }
 
-/** How it was in red, how it is to be in green; the sign says the same to those who see no colours. */
+/** Shows old values in red and new values in green, marked - and + for colour-blind users. */
 export function Steps({ steps }: { steps: readonly ConfigStep[] }): JSX.Element {
   return (
     <div class="diff" tabIndex={0}>

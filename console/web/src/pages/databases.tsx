@@ -1,4 +1,4 @@
-// Databases and their tables: how each is spread, and how evenly.
+// The Databases page and the table details page: placement, distribution and skew.
 import type { JSX } from "preact";
 import type { Database, Listing, Table, TablePart } from "../api/types";
 import { useResource } from "../state/resource";
@@ -11,7 +11,7 @@ import { HeatCard } from "./heat";
 import { KeyCard } from "./keys";
 
 const EVERY_MS = 10_000;
-/** A shard with so many times the mean is worth a look, and worth a rebalance. */
+/** Skew thresholds (largest shard / average) for the warning and error badges. */
 const SKEW_NOTED = 1.25;
 const SKEW_HIGH = 2;
 const COLOURS = 6;
@@ -36,7 +36,7 @@ function Skew({ skew }: { skew: number | null }): JSX.Element {
   return <Badge tone={tone}>{number(skew, 2)}</Badge>;
 }
 
-/** The shares of the shards, as a bar; the words are in its label. */
+/** Shows each shard's share of the rows as a stacked bar, with the row counts in its label. */
 function Spread({ parts, kind }: { parts: readonly TablePart[]; kind: string }): JSX.Element {
   const sum = parts.reduce((all, part) => all + (part.rows ?? 0), 0);
   const label = parts.map((part) => `${part.shard}: ${number(part.rows)}`).join(", ");
@@ -81,7 +81,7 @@ function Tables({ database }: { database: Database }): JSX.Element {
   );
 }
 
-/** Which colour is which shard. */
+/** The legend that maps colours to shards. */
 function Shards({ tables }: { tables: readonly Table[] }): JSX.Element | null {
   const parts = tables.find((one) => one.kind === "sharded")?.shards;
   return parts ? (

@@ -1,4 +1,4 @@
-// For how many days the disks of the shards' servers last.
+// Disk usage per database server, with a forecast of the days until each disk is full.
 import type { JSX } from "preact";
 import type { Disk, Listing } from "../api/types";
 import { useResource } from "../state/resource";

@@ -1,4 +1,4 @@
-// What the supervisor does when a primary fails: its policy, its journal, and the same on purpose.
+// The failover policy, the supervisor's journal and manual switchover.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
@@ -14,7 +14,7 @@ const POLICIES = ["auto", "suggest", "off"] as const;
 type Policy = (typeof POLICIES)[number];
 const TONES: Record<string, Tone> = { seen: "info", decided: "info", done: "ok", refused: "warn" };
 
-/** The journal, of one shard when it is named, and what is done without being asked. */
+/** Shows the failover policy and the journal, filtered to `shard` if given. */
 export function Healing({ shard }: { shard?: string }): JSX.Element {
   const notes = useResource<Listing<Note>>("/supervisor/journal", EVERY_MS);
   const failover = useResource<Failover>("/supervisor", EVERY_MS);
@@ -49,7 +49,7 @@ function policy_change(policy: Policy): Change {
   };
 }
 
-/** A replica becomes the primary of its shard, on purpose. */
+/** A button that promotes a replica to primary (a planned switchover). */
 export function SwitchOver({ server, ask }: { server: Server; ask: (change: Change) => void }): JSX.Element | null {
   if (server.role === "primary") return null;
   const { shard, address } = server;

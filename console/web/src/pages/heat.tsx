@@ -1,4 +1,4 @@
-// Where the load of a table is: parts of its keys from top to bottom, time from left to right.
+// A table's key heatmap: key ranges from top to bottom, time from left to right.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { Heat, HeatPart } from "../api/types";
@@ -9,7 +9,7 @@ import { Grid, type Column } from "../ui/grid";
 
 const EVERY_MS = 30_000;
 const RANGES = [60, 240] as const;
-/** What is there at all is seen beside what is not. */
+/** Minimum opacity of a non-zero cell, so that it is distinguishable from an idle one. */
 const FAINTEST = 0.12;
 
 const peak = (rates: readonly number[]): number => Math.max(0, ...rates);

@@ -1,4 +1,4 @@
-// What is not as it should be, how bad that is, and what mends it.
+// The Inspection page: health check findings with their severity and suggested fixes.
 import type { JSX } from "preact";
 import { get, may, post } from "../api/client";
 import { has } from "../api/provided";
@@ -21,7 +21,7 @@ export function LevelBadge({ level }: { level: Level }): JSX.Element {
   return <Badge tone={LEVEL_TONES[level]}>{known("level", level)}</Badge>;
 }
 
-/** A file that is saved, and needs nothing else to be read or printed. */
+/** Downloads a report as a self-contained HTML file. */
 async function save(id: number): Promise<void> {
   const report = await get<ReportDocument>(`/inspections/${id}/document?lang=${language.get()}`);
   const address = URL.createObjectURL(new Blob([report.html], { type: "text/html" }));

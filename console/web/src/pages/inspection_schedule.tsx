@@ -1,4 +1,4 @@
-// Whether the cluster inspects itself, and when.
+// Shows, enables and disables the inspection schedule.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";

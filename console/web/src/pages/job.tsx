@@ -1,4 +1,4 @@
-// One job: its phases, how far each move is, how fast it may be, what happened to it.
+// The job details page: phases, progress per move, throttling and events.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, may, post } from "../api/client";
@@ -67,7 +67,7 @@ function status_line(job: Job): string {
   return t("job.goes_on");
 }
 
-/** The rates that this page has seen of the job. */
+/** Collects the job's copy rates, in bytes per second, while the page is open. */
 function useRates(job: Job | undefined): { times: number[]; values: number[] } {
   const kept = useRef<{ times: number[]; values: number[] }>({ times: [], values: [] });
   useEffect(() => {

@@ -1,4 +1,4 @@
-// A job in a line: what it does, how far it is.
+// A compact job summary with its phase badge and progress.
 import type { JSX } from "preact";
 import type { Job } from "../api/types";
 import { link } from "../state/route";
@@ -22,7 +22,7 @@ export function Phase({ phase }: { phase: string }): JSX.Element {
   return <Badge tone={tone} icon={icon}>{known("phase", phase)}</Badge>;
 }
 
-/** Before the copy's end a job's progress is its rows; afterwards its phase says more. */
+/** Returns whether the job is still copying rows, the only time its percentage is useful. */
 export function is_copying(job: Job): boolean {
   return !job.is_over && job.percent < 100 && job.phase !== "planned";
 }

@@ -1,4 +1,4 @@
-// What can be done with a job, each shown with what it does before it is done.
+// Job action buttons. Each opens a confirmation that describes the action's impact.
 import type { JSX } from "preact";
 import { may, post } from "../api/client";
 import type { Job } from "../api/types";

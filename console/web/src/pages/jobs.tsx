@@ -1,4 +1,4 @@
-// The jobs of the cluster: what runs, what ran.
+// The Jobs page: active and ended jobs.
 import type { JSX } from "preact";
 import { may } from "../api/client";
 import type { Job } from "../api/types";

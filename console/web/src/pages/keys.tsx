@@ -1,4 +1,4 @@
-// By which column a table could be sharded, and the statement that does it.
+// Shard key candidates for a single table, and the statement that shards it.
 import type { JSX } from "preact";
 import type { KeyAdvice, KeyCandidate } from "../api/types";
 import { useResource } from "../state/resource";

@@ -1,4 +1,4 @@
-// The login: by password; by the link of `shardline up` it is passed over.
+// The password login page. A one-time link from `shardline up` bypasses it.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { post, session } from "../api/client";

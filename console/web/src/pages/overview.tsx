@@ -1,4 +1,4 @@
-// The overview: is it well, how much does it do, what is going on.
+// The Overview page: cluster health, load, latency, jobs and shards.
 import type { JSX } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { has } from "../api/provided";
@@ -75,7 +75,7 @@ function Now({ found, uptime_s }: { found: Health; uptime_s: number | undefined 
   );
 }
 
-/** The disk that is full first. */
+/** Shows the days left on the disk that is forecast to fill up first. */
 function DaysLeft(): JSX.Element {
   const first = useDisks()?.find((one) => one.days_left !== null);
   return <Figure label={t("disks.days")} value={number(first?.days_left ?? null)} note={first ? t("disks.of", { shard: first.shard }) : t("disks.unknown")} />;

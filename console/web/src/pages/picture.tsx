@@ -1,5 +1,5 @@
-// The picture of the cluster: proxies above, shards below, and what moves between them. The tables beside
-// it say the same in words.
+// The topology diagram: proxies on top, shards below, and data moves between shards. The tables
+// on the Topology page are its text alternative.
 import type { JSX } from "preact";
 import type { Proxy, Server, Shard } from "../api/types";
 import { bytes, known, number, t } from "../text";
@@ -17,7 +17,7 @@ const COLUMNS_MAX = 6;
 interface PictureProps { shards: readonly Shard[]; proxies: readonly Proxy[] | undefined; servers: readonly Server[] | undefined; moves: readonly { from: string; to: string }[] }
 interface Place { x: number; y: number; width: number }
 
-/** Where boxes are, in rows of a few, centred. */
+/** Lays out `count` boxes in centred rows of at most `COLUMNS_MAX`. */
 function places(count: number, top: number, row_height: number): Place[] {
   const columns = Math.min(Math.max(count, 1), COLUMNS_MAX);
   const width = Math.min(BOX_WIDTH_MAX, (WIDTH - 40 - GAP * (columns - 1)) / columns);

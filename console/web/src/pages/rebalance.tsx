@@ -1,4 +1,4 @@
-// The wizard that moves data: what is wanted, the plan with its cost, the start.
+// The rebalance wizard: choose a goal, review the plan and its cost, then start the job.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { fresh_key, may, post, post_with_text, Raw } from "../api/client";

@@ -1,4 +1,4 @@
-// Who is told of alarms, over HTTP.
+// Lists, adds, tests and removes alarm receivers (webhooks, chat bots and email).
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { may, post } from "../api/client";

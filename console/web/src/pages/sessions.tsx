@@ -1,4 +1,4 @@
-// Who is connected and what they do now; a session or its statement can be ended.
+// The Sessions page: lists client sessions and kills sessions or their queries.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";

@@ -1,4 +1,4 @@
-// One shard: what it holds, its servers, and how it is drained and removed.
+// The shard details page: data, servers, and the drain and remove actions.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { fresh_key, may, post } from "../api/client";

@@ -1,4 +1,4 @@
-// How a shard is, in a word with its sign.
+// The status badge of a shard.
 import type { JSX } from "preact";
 import type { Shard } from "../api/types";
 import { t } from "../text";

@@ -1,4 +1,4 @@
-// What SQL costs: digests by weight, slow statements as they happen, and the plan of a statement.
+// The SQL page: top statement digests, live slow queries and execution plans.
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, may, post } from "../api/client";
@@ -125,7 +125,7 @@ function PerShard({ slow }: { slow: Slow }): JSX.Element {
   );
 }
 
-/** What the next look at plans begins with. */
+/** The slow query that prefills the Explain tab the next time it opens. */
 let asked: { database: string; text: string } | undefined;
 
 function explain_this(slow: Slow): void {
@@ -173,7 +173,7 @@ function Explain(): JSX.Element {
   );
 }
 
-/** A server's own plan of what it would be sent. */
+/** Shows one shard's EXPLAIN output for the statement that the proxy would send to it. */
 function ServerPlanCard({ plan }: { plan: ServerPlan }): JSX.Element {
   const columns: Column<(string | null)[]>[] = plan.columns.map((name, place) => ({
     key: name, label: name, cell: (row) => row[place] ?? <span class="muted">–</span>,

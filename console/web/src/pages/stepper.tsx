@@ -1,4 +1,4 @@
-// The phases of a job, as steps: done, now, to come.
+// A step indicator for a job's completed, current and remaining phases.
 import type { JSX } from "preact";
 import type { Job } from "../api/types";
 import { known, t } from "../text";
@@ -6,7 +6,7 @@ import { Icon } from "../ui/icon";
 
 const PHASES = ["planned", "preparing", "copying", "catching up", "verifying", "ready", "cutover", "watching", "finished"];
 
-/** How far a job is: a stopped one by what its moves say. */
+/** Returns the index of the job's phase. For a paused or failed job, infers it from progress. */
 export function reached(job: Job): number {
   const at = PHASES.indexOf(job.phase);
   if (at >= 0) return at;

@@ -1,4 +1,4 @@
-// What the cluster is made of: proxies, shards, their servers; as a picture and as tables.
+// The Topology page: proxies, shards, servers and metadata nodes, as a diagram and as tables.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { has } from "../api/provided";
@@ -59,7 +59,7 @@ export function Topology(): JSX.Element {
   );
 }
 
-/** Which shards give and take now, `from → to`. */
+/** Returns the distinct source and target shard pairs of all active jobs. */
 function moves(jobs: readonly Job[]): { from: string; to: string }[] {
   const pairs = new Map<string, { from: string; to: string }>();
   for (const job of jobs.filter((one) => !one.is_over)) {

@@ -1,4 +1,4 @@
-// Transactions over several shards that are not done with.
+// The Transactions page: unfinished distributed transactions.
 import type { JSX } from "preact";
 import type { Listing } from "../api/types";
 import { useResource } from "../state/resource";
@@ -10,7 +10,7 @@ import { Page } from "../ui/page";
 const EVERY_MS = 2_000;
 type Row = Record<string, string | number | null>;
 
-/** The server names the columns; they are shown as it says them. */
+/** Derives the table's columns from the field names in the response. */
 function columns_of(rows: readonly Row[]): Column<Row>[] {
   const names = [...new Set(rows.flatMap((row) => Object.keys(row)))];
   return names.map((name) => ({

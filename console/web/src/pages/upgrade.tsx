@@ -1,4 +1,4 @@
-// Which versions run where, and the commands that bring another one.
+// The Upgrade page: versions per host, and the upgrade and rollback commands.
 import type { JSX } from "preact";
 import { has } from "../api/provided";
 import type { Listing, Proxy, Server } from "../api/types";
@@ -17,7 +17,7 @@ interface Host { name: string; proxies: string[]; servers: string[] }
 const host_of = (address: string): string => address.replace(/:\d+$/, "");
 const distinct = (all: readonly (string | null)[]): string[] => [...new Set(all.filter((one): one is string => one !== null))].sort();
 
-/** What runs on each machine, by the addresses of its processes. */
+/** Groups proxy and database server versions by the host in their addresses. */
 function hosts(proxies: readonly Proxy[], servers: readonly Server[]): Host[] {
   const names = distinct([...proxies, ...servers].map((one) => host_of(one.address)));
   return names.map((name) => ({

@@ -1,4 +1,4 @@
-// Who may use the console and the API, and the tokens of programs.
+// The Users page: console and API users, passwords and API tokens.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post, session } from "../api/client";

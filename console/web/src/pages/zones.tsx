@@ -1,4 +1,4 @@
-// Zones: who is where, and all primaries brought into one.
+// Lists zones with their members, and switches all primaries to one zone.
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { may, post } from "../api/client";
@@ -11,7 +11,7 @@ import { Grid, type Column } from "../ui/grid";
 
 const EVERY_MS = 10_000;
 
-/** Nothing where no machine is in a zone. */
+/** Shows the zones table, or nothing if no host is assigned to a zone. */
 export function Zones(): JSX.Element | null {
   const zones = useResource<Listing<Zone>>("/zones", EVERY_MS);
   const [change, set_change] = useState<Change>();

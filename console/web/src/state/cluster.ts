@@ -1,5 +1,5 @@
-// The cluster at a glance: what the server says, or, of a server that says nothing of the whole, what its
-// shards and jobs are.
+// Hooks for cluster, shard and job state, and the health summary. If the server has no /cluster
+// endpoint, health is derived from the shards and jobs.
 import { has } from "../api/provided";
 import type { Cluster, Job, Listing, Reason, Shard } from "../api/types";
 import { known, t } from "../text";
@@ -17,7 +17,7 @@ export function useShards(): Resource<Listing<Shard>> {
   return useResource<Listing<Shard>>("/shards", SHARDS_EVERY_MS);
 }
 
-/** All jobs, the newest first. */
+/** Returns all jobs, newest first. */
 export function useJobs(): { jobs: readonly Job[] | undefined; resource: Resource<Listing<Job>> } {
   const live = useStore(live_jobs);
   const resource = useResource<Listing<Job>>("/jobs", live ? 0 : JOBS_EVERY_MS);
@@ -34,7 +34,7 @@ export function useCluster(): Cluster | undefined {
 export interface Why { text: string; href: string | undefined }
 export interface Health { level: "ok" | "warn" | "bad"; sentence: string; reasons: Why[] }
 
-/** One sentence, in the language of the console, and what is behind it. */
+/** Returns the cluster's health as a level, a localized sentence and a list of reasons. */
 export function health(cluster: Cluster | undefined, shards: readonly Shard[] | undefined, jobs: readonly Job[]): Health | undefined {
   const reasons = cluster ? cluster.health.reasons.map(reason_text) : derived(shards, jobs);
   if (!cluster && !shards) return undefined;
@@ -46,14 +46,14 @@ export function health(cluster: Cluster | undefined, shards: readonly Shard[] | 
   return { level, sentence, reasons };
 }
 
-/** The server says why in English; in another language the kind of the reason stands before it. */
+/** Formats a health reason. Its text is English, so other languages get a translated prefix. */
 function reason_text(reason: Reason): Why {
   const kind = known("reason", reason.code);
   const text = language.get() === "en" || kind === reason.code ? reason.text : `${kind}：${reason.text}`;
   return { text, href: page_of(reason.link) };
 }
 
-/** Where the console shows what a path of the API is about. */
+/** Maps an API resource path to the console page that shows it, if there is one. */
 function page_of(path: string): string | undefined {
   const [, kind, name] = path.split("/");
   if (kind === "shards" && name) return link("topology", name);

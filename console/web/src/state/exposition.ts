@@ -1,4 +1,4 @@
-// Prometheus' text form, as far as the console needs it, and the figures between two readings.
+// A minimal parser for the Prometheus text format, and the rates between two scrapes.
 import type { Point } from "../api/types";
 
 const STATEMENTS = "shardline_proxy_statements_total";
@@ -8,7 +8,7 @@ const SESSIONS = "shardline_proxy_sessions";
 
 export class Exposition {
   private sums = new Map<string, number>();
-  /** Statements that took at most so many seconds. */
+  /** Cumulative latency histogram: upper bound in seconds to statement count. */
   readonly buckets = new Map<number, number>();
 
   constructor(readonly unix_s: number, text: string) {
@@ -29,7 +29,7 @@ export class Exposition {
   }
 }
 
-/** The time below which a share of the statements stayed, in microseconds. */
+/** Estimates the latency quantile `share` (0 to 1) in microseconds; null without samples. */
 export function quantile(buckets: ReadonlyMap<number, number>, share: number): number | null {
   const limits = [...buckets.keys()].sort((a, b) => a - b);
   const all = buckets.get(Infinity) ?? 0;

@@ -1,5 +1,5 @@
-// The figures of the last minutes: from the server's stream of events, or, of a server without one, from
-// its Prometheus metrics, read every two seconds.
+// Live metrics and cluster state from the server's event stream. If the server has no event
+// stream, metrics are scraped from its Prometheus endpoint every 2 s.
 import { get, text } from "../api/client";
 import { has } from "../api/provided";
 import type { Cluster, Job, Point, Series, Slow } from "../api/types";
@@ -11,12 +11,12 @@ const SLOW_MAX = 100;
 const SCRAPE_EVERY_MS = 2_000;
 const BREAK_NOTED_MS = 8_000;
 
-/** Points of the last ten minutes, the newest last. */
+/** Metric points for the last 10 minutes, oldest first. */
 export const points = new Store<readonly Point[]>([]);
 export const live_jobs = new Store<readonly Job[] | undefined>(undefined);
 export const live_cluster = new Store<Cluster | undefined>(undefined);
 export const live_slow = new Store<readonly Slow[]>([]);
-/** Whether figures come. */
+/** Whether live updates are arriving from the server. */
 export const connected = new Store<boolean>(true);
 
 let stop_current: (() => void) | undefined;
@@ -27,7 +27,7 @@ export function add_point(point: Point): void {
   points.set([...points.get().slice(1 - POINTS_MAX), point]);
 }
 
-/** Begins to follow the server; a second call begins anew. */
+/** Starts live updates, replacing any existing subscription. */
 export function follow(): void {
   stop_current?.();
   stop_current = has("/events") ? follow_events() : has("/metrics/series") ? () => {} : scrape();
@@ -54,7 +54,7 @@ function follow_events(): () => void {
   on<Job[]>("jobs", (jobs) => live_jobs.set(jobs));
   on<Cluster>("cluster", (cluster) => live_cluster.set(cluster));
   on<Slow>("slow", (slow) => live_slow.set([slow, ...live_slow.get()].slice(0, SLOW_MAX)));
-  // The server ends a stream now and then, and the browser comes again: that is no break.
+  // The server closes streams periodically and the browser reconnects, so ignore short gaps.
   let patience = 0;
   source.onopen = () => {
     window.clearTimeout(patience);

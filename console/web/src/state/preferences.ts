@@ -1,4 +1,4 @@
-// Language and theme: what the browser prefers, or what was chosen here.
+// Language and theme preferences, stored in localStorage. Both default to the browser's settings.
 import { Store } from "./store";
 
 export type Language = "en" | "zh";
@@ -17,7 +17,7 @@ function store(name: string, value: string): void {
   try {
     localStorage.setItem(`shardline.${name}`, value);
   } catch {
-    // A browser that keeps nothing forgets the choice.
+    // Without localStorage, the choice lasts only until the page reloads.
   }
 }
 
@@ -25,7 +25,7 @@ export const language = new Store<Language>(
   stored("language", ["en", "zh"]) ?? (navigator.language.toLowerCase().startsWith("zh") ? "zh" : "en"),
 );
 export const theme = new Store<Theme>(stored("theme", ["auto", "light", "dark"]) ?? "auto");
-/** What is shown now. */
+/** The theme in effect, with "auto" resolved to light or dark. */
 export const shown_theme = new Store<"light" | "dark">("light");
 
 const prefers_dark = matchMedia("(prefers-color-scheme: dark)");

@@ -1,18 +1,18 @@
-// Something that is read from the server again and again while somebody looks at it.
+// A hook that fetches an API resource and polls it while the page is visible.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, get } from "../api/client";
 
 export interface Resource<T> {
   data: T | undefined;
   error: ApiError | undefined;
-  /** When the data came, in milliseconds since 1970. */
+  /** When the data was received, in Unix milliseconds; 0 if there is no data yet. */
   at: number;
   refresh: () => void;
 }
 
 interface Kept { data: unknown; at: number }
 
-/** The last answers, so that a page is there at once when one comes back to it. */
+/** Caches the latest response per path, so that a revisited page renders immediately. */
 const kept = new Map<string, Kept>();
 const KEPT_MAX = 64;
 
@@ -27,7 +27,7 @@ export function forget_all(): void {
   kept.clear();
 }
 
-/** Reads a path now and, while the page is seen, again after so many milliseconds; null reads nothing. */
+/** Fetches `path` (unless null) and polls every `every_ms` (0: never) while the tab is visible. */
 export function useResource<T>(path: string | null, every_ms = 0): Resource<T> {
   const [, draw] = useState(0);
   const error = useRef<ApiError | undefined>(undefined);

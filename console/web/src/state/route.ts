@@ -1,4 +1,4 @@
-// Where one is: the part behind `#/`, so that the server has one page only.
+// Hash-based routing. The route follows `#/`, so the server serves a single HTML page.
 import { Store } from "./store";
 
 export interface Route { page: string; rest: string[] }

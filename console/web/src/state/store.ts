@@ -1,4 +1,4 @@
-// A value that views follow.
+// An observable value that components can subscribe to.
 import { useEffect, useState } from "preact/hooks";
 
 export class Store<T> {
@@ -22,7 +22,7 @@ export class Store<T> {
   }
 }
 
-/** The value of a store, and a new drawing when it changes. */
+/** Returns the store's value and re-renders the component when it changes. */
 export function useStore<T>(store: Store<T>): T {
   const [, draw] = useState(0);
   useEffect(() => store.subscribe(() => draw((n) => n + 1)), [store]);

@@ -1,4 +1,4 @@
-// One piece of work that a button begins: whether it runs, and what went wrong.
+// A hook that tracks the busy state and error of an asynchronous user action.
 import { useState } from "preact/hooks";
 import { ApiError } from "../api/client";
 

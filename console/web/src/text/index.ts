@@ -1,4 +1,4 @@
-// The words of the console, in the language that was chosen. Both files have the same keys.
+// Localized UI strings and value formatting. en.json and zh.json must have the same keys.
 import { language, type Language } from "../state/preferences";
 import { useStore } from "../state/store";
 import en from "./en.json";
@@ -9,20 +9,20 @@ type Values = Record<string, string | number>;
 
 const words: Record<Language, Record<Key, string>> = { en, zh };
 
-/** The words of a key; `{name}` is replaced. Where n is 1, `key.one` is taken if there is one. */
+/** Translates `key` and fills in `{name}` placeholders. Prefers `key.one` when `n` is 1. */
 export function t(key: Key, values: Values = {}): string {
   const all: Record<string, string> = words[language.get()];
   const one = values["n"] === 1 ? all[`${key}.one`] : undefined;
   return (one ?? all[key] ?? key).replace(/\{(\w+)\}/g, (whole, name: string) => String(values[name] ?? whole));
 }
 
-/** Words of a key that a server named, or the server's own word. */
+/** Translates a server value through the key `prefix.name`, or returns it unchanged. */
 export function known(prefix: string, name: string): string {
   const key = `${prefix}.${name.replace(/ /g, "_")}`;
   return key in words.en ? t(key as Key) : name;
 }
 
-/** Draws again when the language changes. */
+/** Returns the current language and re-renders the component when it changes. */
 export function useLanguage(): Language {
   return useStore(language);
 }
@@ -36,7 +36,7 @@ export function number(value: number | null | undefined, digits = 0): string {
   return value.toLocaleString(locale(), { maximumFractionDigits: digits, minimumFractionDigits: 0 });
 }
 
-/** A rate: small ones keep a digit. */
+/** Formats a rate, with 1 decimal place for values below 10. */
 export function rate(value: number | null | undefined): string {
   return number(value, value !== null && value !== undefined && value < 10 ? 1 : 0);
 }

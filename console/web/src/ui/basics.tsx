@@ -1,4 +1,4 @@
-// Buttons, badges, notices, cards, empty states: the small parts.
+// Basic components: buttons, badges, notices, cards, empty states and form fields.
 import type { ComponentChildren, JSX } from "preact";
 import type { ApiError } from "../api/client";
 import { t } from "../text";
@@ -16,7 +16,7 @@ interface ButtonProps {
   icon_only?: boolean;
   slim?: boolean;
   busy?: boolean;
-  /** Why it cannot be used now; it stays reachable, so that the reason can be read. */
+  /** Why the button is disabled. It stays focusable so that users can read the reason. */
   blocked?: string | undefined;
   submit?: boolean;
   pressed?: boolean;
@@ -48,7 +48,7 @@ export function Notice({ tone, children, role }: { tone: Tone; children: Compone
   return <div class={`notice ${tone}`} role={role}><Icon name={TONE_ICONS[tone]} size={16} /><div>{children}</div></div>;
 }
 
-/** What the server refused, with what it says to do. */
+/** Shows an API error with its hint. */
 export function Problem({ error }: { error: ApiError }): JSX.Element {
   return (
     <Notice tone="bad" role="alert">
@@ -77,7 +77,7 @@ export function Card({ title, note, tools, children, padded = false }: CardProps
 
 interface EmptyProps { icon: IconName; title: string; children?: ComponentChildren; action?: ComponentChildren }
 
-/** Nothing here yet, and what the next step is. */
+/** An empty state with an optional explanation and next action. */
 export function Empty({ icon, title, children, action }: EmptyProps): JSX.Element {
   return (
     <div class="empty">
@@ -93,7 +93,7 @@ export function Loading(): JSX.Element {
   return <div class="card"><LoadingLines /></div>;
 }
 
-/** The same inside of a card. */
+/** A loading placeholder for use inside an existing card. */
 export function LoadingLines(): JSX.Element {
   return (
     <div class="card-body stack" role="status" aria-label={t("state.loading")}>
@@ -111,7 +111,7 @@ export function Meter({ share, tone, label }: { share: number; tone?: "ok" | "wa
   );
 }
 
-/** A number with its name above it. */
+/** A metric value with a label above it and an optional unit and note. */
 export function Figure({ label, value, unit, note }: { label: string; value: string; unit?: string | undefined; note?: ComponentChildren }): JSX.Element {
   return (
     <div>

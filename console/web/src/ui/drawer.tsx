@@ -1,4 +1,4 @@
-// The drawer at the right: what a view is as commands, and what a change will do before it is done.
+// Side drawers that show a page's equivalent commands or confirm a change.
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api/client";
@@ -29,11 +29,11 @@ export function Drawer({ title, close, children, foot }: DrawerProps): JSX.Eleme
   );
 }
 
-/** The same thing by command, in SQL and over HTTP. */
+/** The CLI, SQL and HTTP equivalents of a page or action. */
 export interface Commands { cli?: string | undefined; sql?: string | undefined; http?: Http | undefined }
 export interface Http { method: "GET" | "POST"; path: string; body?: unknown }
 
-/** As one pastes it into a shell. The token stands in a variable: it is nobody's business on a screen. */
+/** Builds a curl command. It reads the token from a shell variable to keep it off the screen. */
 export function curl({ method, path, body }: Http): string {
   const words = ["curl", "-s"];
   if (method === "POST") words.push("-X POST", "-H 'Content-Type: application/json'");
@@ -79,14 +79,14 @@ export function CommandsDrawer({ commands, close }: { commands: Commands; close:
   );
 }
 
-/** A change, as it is shown before it is done. */
+/** An action that the user confirms in a drawer before it runs. */
 export interface Change {
   title: string;
   button: string;
   danger?: boolean;
-  /** What will happen, sentence by sentence. */
+  /** The action's impact, one bullet point per entry. */
   effects: string[];
-  /** Typed by whoever does what cannot be undone. */
+  /** Text that the user must type to confirm an irreversible action. */
   confirm?: string;
   commands: Commands;
   run: () => Promise<unknown>;

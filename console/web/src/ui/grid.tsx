@@ -1,4 +1,4 @@
-// Tables: dense, sortable, readable by those who see them and those who hear them.
+// A compact, sortable table that is accessible to screen readers.
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { t } from "../text";
@@ -9,7 +9,7 @@ export interface Column<T> {
   key: string;
   label: string;
   cell: (row: T) => ComponentChildren;
-  /** What rows are sorted by; without it they are not by this column. */
+  /** Returns a row's sort key. Omit it to make the column unsortable. */
   by?: (row: T) => number | string;
   end?: boolean;
   shrink?: boolean;
@@ -24,7 +24,7 @@ interface GridProps<T> {
   sorted?: { key: string; down: boolean };
 }
 
-/** More rows are shown when one asks. */
+/** Number of rows shown before the user selects "Show more". */
 const ROWS_AT_ONCE = 100;
 
 export function Grid<T>({ caption, columns, rows, id, empty, sorted }: GridProps<T>): JSX.Element {

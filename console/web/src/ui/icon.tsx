@@ -1,4 +1,4 @@
-// The icons: strokes on a grid of 20, all of one weight.
+// SVG icons, drawn on a 20x20 grid with a uniform stroke width.
 import type { JSX } from "preact";
 
 const SHAPES = {

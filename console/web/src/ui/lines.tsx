@@ -1,4 +1,4 @@
-// Lines over time, by uPlot, with the same figures as a table.
+// A time series chart built on uPlot, with an alternative table view.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
@@ -17,9 +17,9 @@ interface LinesProps {
   format: (value: number | null) => string;
   height?: number;
   fill?: boolean;
-  /** The scale goes up to this at least. */
+  /** Lower bound for the top of the y-axis. */
   least?: number;
-  /** Shown while there are fewer than two points. */
+  /** Message shown while there are fewer than 2 points. */
   waiting: string;
 }
 

@@ -1,4 +1,4 @@
-// A page: its title, what can be done, and the drawer with the same as commands.
+// The page layout: title, action buttons and the drawer of equivalent commands.
 import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { t } from "../text";

@@ -1,4 +1,4 @@
-// The switches of language and theme.
+// The language and theme toggle buttons.
 import type { JSX } from "preact";
 import { choose_language, choose_theme, language, theme, type Theme } from "../state/preferences";
 import { useStore } from "../state/store";

@@ -1,4 +1,4 @@
-// Short messages at the corner, read aloud when they come.
+// Toast notifications, announced to screen readers when they appear.
 import type { JSX } from "preact";
 import { Store, useStore } from "../state/store";
 import { Notice, type Tone } from "./basics";
